@@ -1,6 +1,6 @@
 """A Griffe extension that turns the SDK's plain-text docstrings and field comments into Markdown.
 
-It leaves out every member whose docstring or comment begins with "Internal", and every alias of a method.
+It leaves out every member whose docstring or comment begins with "Internal".
 """
 
 import gc
@@ -40,11 +40,10 @@ class MarkdownDocstrings(griffe.Extension):
     def on_class(self, *, cls: griffe.Class, **_others: Any) -> None:
         """Drops internals, and lists fields and enum values in the class's docstring instead of in a section each."""
         cls.bases = [base for base in cls.bases if not str(base).startswith("_")]
-        bullets, methods = [], {*cls.functions}
+        bullets = []
         for name, member in list(cls.members.items()):
             text = member.docstring.value if member.docstring else ""
-            is_alias = "class-attribute" in member.labels and str(getattr(member, "value", "")) in methods
-            if is_alias or text.startswith("Internal") or (name == "__init__" and cls.name in _MADE_BY_THE_SDK):
+            if text.startswith("Internal") or (name == "__init__" and cls.name in _MADE_BY_THE_SDK):
                 cls.del_member(name)
             elif isinstance(member, griffe.Attribute) and not (name.startswith("_") or member.labels & _OWN_SECTION):
                 if member.value and "class-attribute" not in member.labels:
@@ -80,5 +79,5 @@ def _comment_of(field: griffe.Object) -> str:
         return ""
     *before, own = field.module.lines[: field.lineno]
     above = takewhile(lambda line: line.startswith("# "), map(str.strip, reversed(before)))
-    trailing = own.removesuffix("  # released name").partition("  # ")[2]
+    trailing = own.partition("  # ")[2]
     return trailing or " ".join(line.removeprefix("# ") for line in reversed(list(above)))

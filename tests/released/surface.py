@@ -136,10 +136,25 @@ def surface() -> dict[str, Any]:
     return json.loads(json.dumps({"api": api(), "sdk": sdk(), "command line": command_line()}))
 
 
+# The names that 2.0 has removed, as its changelog announces.
+REMOVED = {
+    "InputWarning",
+    *(f"Context.{name}_async" for name in ["get_key", "claim_start", "spawn", "wait", "wait_any", "patched", "step"]),
+    *(f"Context.upstream_{name}" for name in ["result", "result_sync", "value", "value_sync"]),
+    *(f"Children.{name}_async" for name in ["results", "failed", "cancel"]),
+    "Draining.wait_async",
+}
+
+
 def breaks(old: dict[str, Any], new: dict[str, Any]) -> list[str]:
     """Lists the changes that could break a program written against `old`. Additions break none."""
     found = ((name, _break(name, was, new[part].get(name))) for part in old for name, was in old[part].items())
-    return [f"{name} {why}" for name, why in found if why]
+    return [f"{name} {why}" for name, why in found if why and not _is_removed(name)]
+
+
+def _is_removed(name: str) -> bool:
+    public_name = name.partition(" ")[2]
+    return public_name in REMOVED or public_name.partition(".")[0] in REMOVED
 
 
 def _break(name: str, old: Any, new: Any) -> str:

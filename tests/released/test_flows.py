@@ -1,6 +1,7 @@
 """Flows that began under 0.4.0 continue after an upgrade, and workers of both releases can take turns with one."""
 
 import asyncio
+import re
 
 import pytest
 
@@ -20,8 +21,15 @@ pytestmark = [
     pytest.mark.parametrize("cluster", [{"nodes": 1, "session_ttl_ms": 60_000}], indirect=True),
 ]
 
-INTERPRETER = str(PROGRAMS / "flows.py")
 TIMEOUT = block("try", wait("late", ms=1), otherwise=[step("remind")])
+
+
+def interpreter(python: str) -> list[str]:
+    """Returns the command that interprets scripts. Release 0.4.0 spells `astep` as `step_async`, and so on."""
+    if python == NEW:
+        return [python, str(PROGRAMS / "flows.py")]
+    source = (PROGRAMS / "flows.py").read_text().replace(".await_(", ".await(")
+    return [python, "-c", re.sub(r"\.a(step|spawn|results|cancel|patched|wait|wait_any)\(", r".\1_async(", source)]
 
 
 @pytest.mark.parametrize("upgrades_worker", [True, pytest.param(False, marks=pytest.mark.soak)])
@@ -35,7 +43,7 @@ async def test_parents_that_wait_during_the_upgrade_continue(
         quick, slow = world.define(step("quick")), world.define(step("slow"), wait("go"))
         failing = world.define(step("child"), child=["refused"])
         stages = [spawn("first", quick.name), wait(), RESULTS, spawn("second", slow.name), wait(), RESULTS]
-        async with world.worker([old, INTERPRETER]) as worker:
+        async with world.worker(interpreter(old)) as worker:
             parent = await world.start("plain", step("a"), TIMEOUT, *stages, step("b"))
             timed = await world.start("plain", step("a"), wait("go", ms=3_600_000), step("b"))
             dead = await world.start("plain", step("a"), spawn("", failing.name), wait(), RESULTS)
@@ -54,7 +62,7 @@ async def test_parents_that_wait_during_the_upgrade_continue(
             timed.script = [block("patch", step("wrong"), name="change"), *timed.script]
         await parent.signal("late")
         await asyncio.gather(slow.signal("go"), timed.signal("go"), busy.signal("go"), dead.replay())
-        async with world.worker([NEW if upgrades_worker else old, INTERPRETER]):
+        async with world.worker(interpreter(NEW if upgrades_worker else old)):
             assert await parent.notes() == ["a", "timeout", "remind", "quick", "slow", "go", "b"]
             assert (parent.asked, quick.asked, slow.asked) == (["a", "remind", "b"], ["quick"], ["slow"])
             assert (await dead.notes(), dead.asked) == (["a", "child"], ["a"])
@@ -74,7 +82,7 @@ async def test_an_execution_alternates_between_the_workers_of_two_releases(clust
         stages = [one for name in turns for one in (step(name), spawn(name, child.name), wait(), RESULTS, wait(name))]
         flow = await world.start("plain", TIMEOUT, *stages, second=["down"], third=["down"])
         for name, python in turns.items():
-            async with world.worker([python, INTERPRETER]) as worker:
+            async with world.worker(interpreter(python)) as worker:
                 await flow.waits_for(name)
                 await flow.signal("late")
                 if name == "fourth":

@@ -245,12 +245,13 @@ def _checked(name: str, value: Any, field: str) -> Any:
 
 
 def _grace_s(value: Any, field: str) -> float:
-    """Clamps the grace time to what the cluster allows. Release 0.5.0 accepted any value, so none is refused."""
+    """Clamps the grace time to what the cluster allows."""
+    if value is None:
+        return _DEFAULT_GRACE_S
     with contextlib.suppress(TypeError, ValueError, OverflowError):
         if not math.isnan(seconds := float(value)):
             return min(max(seconds, 1.0), limits.AT_MOST_ONCE_GRACE_MAX_MS / 1000)
-    logger.warning("%s must be a number of seconds: using %d", field, _DEFAULT_GRACE_S)
-    return _DEFAULT_GRACE_S
+    raise InvalidField("must be a number of seconds", field=field)
 
 
 def _priority_steps(value: Any, field: str) -> tuple[int, ...]:

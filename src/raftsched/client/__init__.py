@@ -41,7 +41,6 @@ _EXPORTS = {
         "OverlapRefused Overloaded OwnedByOther PermissionDenied QueueNotFound RaftschedError ResultRemoved "
         "SignalConflict Unauthenticated Unavailable UnknownName UnknownNode WaitTimeout WorkflowNotFound"
     ),
-    "input_warnings": "InputWarning",
     "messages.failure_reports": "PlainFailure",
     "messages.filters": "DeadLetterFilter ExecutionFilter JobFilter",
     "outcomes": "PermanentError RetryAfter Snooze StepFailed Suspended",
@@ -162,7 +161,6 @@ if TYPE_CHECKING:
         WaitTimeout,
         WorkflowNotFound,
     )
-    from raftsched.client.input_warnings import InputWarning
     from raftsched.client.messages.failure_reports import PlainFailure
     from raftsched.client.messages.filters import DeadLetterFilter, ExecutionFilter, JobFilter
     from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze, StepFailed, Suspended
@@ -419,7 +417,6 @@ __all__ = [
     "Identity",
     "IfRunning",
     "IfWaiting",
-    "InputWarning",
     "InvalidField",
     "JitterMode",
     "Job",

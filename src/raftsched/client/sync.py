@@ -17,7 +17,6 @@ from raftsched.client.calls.create_calls import BatchSender
 from raftsched.client.calls.part import Page
 from raftsched.client.calls.waiting import timeout_seconds
 from raftsched.client.errors import ClientClosed, RaftschedError
-from raftsched.client.input_warnings import warn_about_retry_zeros
 from raftsched.client.transport.host import check_host
 from raftsched.client.transport.loop_thread import Call, LoopThread
 from raftsched.client.types.values import Job, JobSpec, Triggered
@@ -47,24 +46,6 @@ def _blocking(
     @functools.wraps(method)
     def call(self: "SyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
         return self._run(method(self._client, *args, **kwargs))
-
-    return call
-
-
-def _blocking_update(
-    method: Callable[Concatenate[Client, P], Coroutine[Any, Any, T]],
-) -> Callable[Concatenate["SyncClient", P], T]:
-    """Wraps `update`. Its warnings are issued in the caller's thread, so that they point at the caller's line."""
-
-    @functools.wraps(method)
-    def call(self: "SyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
-        warn_about_retry_zeros(kwargs.get("retry"), depth=1)
-
-        async def without_second_warning() -> T:
-            # `update` does not warn when its direct caller is part of raftsched, as this function is.
-            return await method(self._client, *args, **kwargs)
-
-        return self._run(without_second_warning())
 
     return call
 
@@ -186,7 +167,7 @@ class SyncClient:
     pause = _blocking(Client.pause)
     resume = _blocking(Client.resume)
     trigger = _blocking(Client.trigger)
-    update = _blocking_update(Client.update)
+    update = _blocking(Client.update)
     delete = _blocking(Client.delete)
     reschedule = _blocking(Client.reschedule)
     get_execution = _blocking(Client.get_execution)

@@ -53,8 +53,7 @@ class Setting:
     not_for: Mapping[JobKind, str] = field(default_factory=dict)
     # The cluster refuses the setting below this level; see `levels.py`.
     level: int = levels.FIRST
-    # The minimum and maximum that the command line accepts in options and files, before it calls a node. A file may
-    # also have a 0 if `zero` is set.
+    # The minimum and maximum that the command line accepts in options and files, before it calls a node.
     written: tuple[int, int | None] = (0, None)
     # If the value 0 selects the setting's default: a description of that default, shown as a warning to a user who
     # writes 0.
@@ -95,14 +94,14 @@ SETTINGS = (
     Setting("retry.max_attempts", "max_attempts", Topic.FAILURES,
             "Attempts, including the first. If all fail, the run is kept as a dead letter, which you can replay.  "
             "[default: 3]",
-            written=(1, None), zero="the default of 3 attempts; write 1 for no retries"),
+            written=(1, None)),
     Setting("retry.initial_backoff", "initial_backoff_ms", Topic.FAILURES,
             "Delay before the second attempt.  [default: 1s]"),
     Setting("retry.max_backoff", "max_backoff_ms", Topic.FAILURES,
             "Longest delay between attempts.  [default: 1h, or --initial-backoff if longer]"),
     Setting("retry.multiplier", "multiplier", Topic.FAILURES,
             "Factor by which an exponential delay grows with each attempt.  [default: 2]",
-            option="--backoff-multiplier", written=(1, None), zero="the default of 2; write 1 for a constant delay"),
+            option="--backoff-multiplier", written=(1, None)),
     Setting("retry.jitter", "backoff_jitter", Topic.FAILURES,
             "Fraction by which each delay varies, 0 to 1.  [default: 0]",
             option="--backoff-jitter"),
@@ -166,7 +165,7 @@ SETTINGS = (
             option="--concurrency-key KEY", written=(1, None)),
     Setting("concurrency_limit", "concurrency_limit", Topic.CONCURRENCY,
             "Most jobs with this --concurrency-key that run at the same time.  [default: 1]",
-            written=(1, None), zero="the default: 1 with a concurrency_key, and no limit without one"),
+            written=(1, None)),
     Setting("concurrency_rate_per_s", "concurrency_rate", Topic.CONCURRENCY,
             "Most attempts with this --concurrency-key that start per second, on average.  [default: no limit]",
             level=levels.KEY_RATE_LIMITS, zero="no limit"),

@@ -42,10 +42,16 @@ def test_options_that_tuned_the_former_broker_may_stay() -> None:
 
 @pytest.mark.parametrize(
     ("given", "grace_s"),
-    [(None, 3_600), (18_000, 18_000), ("90", 90), (0, 1), (float("inf"), 604_800), ("long", 3_600), ([], 3_600)],
+    [(None, 3_600), (18_000, 18_000), ("90", 90), (0, 1), (float("inf"), 604_800)],
 )
-def test_the_visibility_timeout_is_clamped_and_never_refused(given: object, grace_s: int) -> None:
+def test_the_visibility_timeout_is_clamped(given: object, grace_s: int) -> None:
     assert read_options(URL, {"visibility_timeout": given}, False).visibility_timeout == grace_s
+
+
+@pytest.mark.parametrize("given", ["long", [], float("nan")])
+def test_a_visibility_timeout_that_is_no_number_is_refused(given: object) -> None:
+    with pytest.raises(InvalidField, match=r"visibility_timeout.*must be a number of seconds"):
+        read_options(URL, {"visibility_timeout": given}, False)
 
 
 def test_unknown_options_and_an_empty_prefix_are_ignored() -> None:
@@ -140,8 +146,8 @@ def test_an_untested_release_of_celery_is_refused(version: str) -> None:
 
 
 def test_an_earlier_cluster_is_refused() -> None:
-    with pytest.raises(NodeTooOld, match=r"0.5.0 or later"):
-        refusals.check_level(4)
+    with pytest.raises(NodeTooOld, match=r"broker_transport: needs raftsched 1\.0\.0 or later"):
+        refusals.check_level(6)
 
 
 @pytest.mark.parametrize("project", [ROOT, ROOT / "clients" / "python"])

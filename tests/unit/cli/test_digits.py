@@ -28,7 +28,7 @@ def test_a_name_of_digits_never_reaches_another_job(cli: CommandLine) -> None:
         f"execution list --job {other} --namespace digits",
     ):
         result = cli.run(*line.split())
-        assert (result.exit_code, "the id is used" in result.stderr) == (0, True), line
+        assert result.exit_code == 2, line
     cli.text("execution", "list", "--job", str(other), "--namespace", "default")
     cli.text("execution", "cancel", "--job", str(other), "--dry-run")
     assert cli.document("job", "get", word)["id"] == other

@@ -17,7 +17,7 @@ from raftsched.cli.apply.manifest import Manifest
 from raftsched.cli.apply.report import print_results
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.parsing.input_warnings import warn, warn_about_weekdays
-from raftsched.cli.parsing.scope import OneValue, refuse_doubtful_options
+from raftsched.cli.parsing.scope import OneValue
 from raftsched.cli.parsing.values import NON_EMPTY
 from raftsched.cli.printing.exit_codes import CONFLICT, EXIT_CODES_HELP, USAGE, Failure, exit_on_failure, failure_of
 from raftsched.cli.printing.output import print_json
@@ -71,13 +71,14 @@ def apply(
 ) -> None:
     """Create or update the jobs of TOML, YAML or JSON files.
 
-    The files declare jobs, workflows, calendars and limits by name; - reads standard input. Everything is validated
-    before anything changes. Settings that a file omits are reset to their defaults. Paused jobs stay paused, and
-    finished one-off jobs do not run again. With --prune, pass all files of the application, because whatever they do
-    not declare is removed. A job with `hosts` becomes one job for each host; see `raftsched hosts`.
+    The files declare jobs, workflows, calendars and limits by name. Files named *.toml are TOML, and *.json are JSON.
+    Any other file is YAML, as is standard input (-). Everything is validated before anything changes. Settings that a
+    file omits are reset to their defaults. Paused jobs stay paused, and finished one-off jobs do not run again. With
+    --prune, pass all files of the application, because whatever they do not declare is removed. A job with `hosts`
+    becomes one job for each host; see `raftsched hosts`.
 
     \b
-    Example of a file:
+    Example of shop.toml:
       application = "shop"
       [jobs.nightly-report]
       handler = "reports.nightly"
@@ -88,9 +89,6 @@ def apply(
       raftsched apply shop.toml --dry-run
       raftsched apply schedules/*.yaml --prune
     """
-    if prune:
-        # With a repeated --namespace, --prune could remove the resources of a namespace that the user did not mean.
-        refuse_doubtful_options()
     with exit_on_failure(as_json=connection.as_json):
         manifest = Manifest(files, checks_shell_payloads=not no_payload_check)
         application, resources = manifest.top_level("application"), manifest.resources

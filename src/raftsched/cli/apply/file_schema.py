@@ -24,9 +24,9 @@ from raftsched.cli.apply.value_types import (
     ValueType,
     by_name,
     choice,
+    explaining_zero,
     list_of,
     number,
-    or_zero,
     resources,
     table,
     warn_at,
@@ -68,7 +68,7 @@ def _setting(field: Field) -> ValueType:
     value_type = value_types.get(field.kind) or choice(field.kind)
     description = re.sub(r"--([a-z-]+)", lambda flag: flag[1].replace("-", "_"), field.setting.help)
     if field.setting.zero:
-        value_type = or_zero(value_type, field.setting.zero)
+        value_type = explaining_zero(value_type, field.setting.zero)
     return value_type.with_description(description)
 
 
@@ -245,12 +245,12 @@ _CALENDAR = {
     "windows": list_of(ValueType(_WINDOW.schema, _window)),
 }
 _LIMIT = {
-    "concurrency": or_zero(whole_number(1), "no limit; pause a queue to stop its work"),
-    "rate_per_s": or_zero(number(limits.RATE_PER_S_MIN), "no limit; pause a queue to stop its work"),
-    "burst": or_zero(whole_number(1), "the default, one second's worth of rate_per_s"),
+    "concurrency": whole_number(1),
+    "rate_per_s": number(limits.RATE_PER_S_MIN),
+    "burst": whole_number(1),
     "circuit_breaker": BOOLEAN,
 }
-_WEIGHT = or_zero(whole_number(1, limits.WEIGHT_MAX), "the default weight of 1")
+_WEIGHT = whole_number(1, limits.WEIGHT_MAX)
 _SCOPES = {"queue": _LIMIT, "handler": {**_LIMIT, "ignore_streaks": BOOLEAN}, "tenant": {**_LIMIT, "weight": _WEIGHT}}
 FILE = table(
     {

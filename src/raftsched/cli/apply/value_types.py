@@ -133,8 +133,7 @@ def resources(value_type: ValueType) -> ValueType:
     anchors but none of the keys that identify a resource: the required keys, such as `handler`, or any known key if
     none is required.
 
-    Any other "x-" entry is applied with a warning. It has no anchor for an alias to refer to, so it cannot be a
-    template.
+    Any other "x-" entry is refused, because ignoring it could drop a resource, and applying it could run a template.
     """
     identifying_keys = value_type.schema.get("required") or value_type.schema["properties"]
 
@@ -159,9 +158,8 @@ def resources(value_type: ValueType) -> ValueType:
             ):
                 continue
             else:
-                found[name] = value_type.read(item, here)
                 advice = f"move a template to the top of the file, or confirm with the key name and the value {name}"
-                warn_at(here)(f"is applied under this name; {advice}")
+                raise InvalidValue(here, f"may be a template or a name; {advice}")
         return found
 
     return ValueType({**by_name(value_type).schema, "patternProperties": {"^x-": {}}}, convert)
@@ -191,18 +189,13 @@ def number(least: float = 0) -> ValueType:
     return ValueType({"type": "number", "minimum": least}, convert)
 
 
-def or_zero(value_type: ValueType, meaning: str) -> ValueType:
-    """Returns a numeric type that also accepts 0, with a warning that explains what 0 means.
-
-    The schema is unchanged, so editors still flag a 0 that is below the minimum.
-    """
+def explaining_zero(value_type: ValueType, meaning: str) -> ValueType:
+    """Returns the same numeric type, with a warning that explains what 0 means."""
 
     def convert(value: Any, key_path: KeyPath) -> Any:
-        zero = r"\+?0[0_]*+" if value_type.schema["type"] == "integer" else r"\+?(0[0_]*+\.?|\.0)0*+"
-        if not re.fullmatch(zero, _scalar(value)):
-            return value_type.convert(value, key_path)
-        warn_at(key_path)(f"0 means {meaning}")
-        return 0
+        if (converted := value_type.convert(value, key_path)) == 0:
+            warn_at(key_path)(f"0 means {meaning}")
+        return converted
 
     return ValueType(value_type.schema, convert)
 
@@ -287,9 +280,6 @@ def _json(value: Any, key_path: KeyPath) -> Any:
         return {key: _json(value[key], (*key_path, key)) for key in sorted(value)}
     if isinstance(value, list):
         return [_json(item, (*key_path, position)) for position, item in enumerate(value)]
-    if isinstance(value, MissingValue) and value.may_be_null:
-        warn_at(key_path)("has no value, and is read as null; write null if you mean that")
-        return None
     _refuse_missing(value, key_path)
     if isinstance(value, Unquoted):
         if value in _BOOLEANS or _JSON_NUMBER.fullmatch(value):

@@ -15,7 +15,7 @@ import click
 from raftsched.cli.bulk.commands import WORDS, follow, report
 from raftsched.cli.connection import Connection, connects, request_id_option
 from raftsched.cli.parsing.input_warnings import print_warnings
-from raftsched.cli.parsing.scope import OneValue, refuse_doubtful_options
+from raftsched.cli.parsing.scope import OneValue
 from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.printing.output import cell, print_json
@@ -94,7 +94,6 @@ def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> C
                 # Beside a job key, --handler is a part of the jobs' identity, and not a filter.
                 if where.keys() - {"namespace"} != {"handler"} or mode.takes_all or mode.dry_run:
                     raise click.UsageError("--key needs --handler, and excludes other filters, --all and --dry-run")
-                refuse_doubtful_options()
                 named["handler"] = where.pop("handler")
             is_named = any(named[name] for name in naming)
             is_filtered = bool(where.keys() - {"namespace"} or like)
@@ -108,8 +107,6 @@ def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> C
                 raise click.UsageError("--dry-run goes with a filter or --all")
             if named.get("afresh") and named.get("keep_progress"):
                 raise click.UsageError("give either --afresh or --keep-progress")
-            if not is_named:
-                refuse_doubtful_options()
             if is_named or is_listed:
                 offered = {"namespace": namespace, **asdict(mode)}
                 function(connection, **named, **{name: value for name, value in offered.items() if name in taken})

@@ -18,7 +18,6 @@ from raftsched.cli.crontab.report import report_of
 from raftsched.cli.crontab.rollout import Mode, Outcome, Rollout
 from raftsched.cli.crontab.users import is_user, suspected_users, user_notes
 from raftsched.cli.parsing.names import namespace_option
-from raftsched.cli.parsing.scope import refuse_doubtful_options
 from raftsched.cli.parsing.text_files import read_file
 from raftsched.cli.parsing.values import DURATION, NON_EMPTY, ZONE, Keyword, WholeNumber, local_zone_name
 from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP, USAGE, Failure, exit_on_failure
@@ -163,9 +162,6 @@ def import_crontab(
       raftsched crontab import /etc/crontab --queue db1 --sync --write db1.yaml
       crontab -l | raftsched crontab import - --user "$USER" --source "$USER" --queue db1 --sync
     """
-    if sync:
-        # With an empty or repeated --namespace, --sync could cancel the jobs of a namespace that the user did not mean.
-        refuse_doubtful_options()
     mode = Mode(sync=sync or plan, dry_run=plan, move_from=move_from or "", requires_host=require_host)
     with exit_on_failure(as_json=connection.as_json):
         if dry_run and plan:
@@ -253,7 +249,7 @@ def _reader(file: Path, system: bool | None, user: str | None, *, sync: bool) ->
             parsed.notes[:0] = name_notes(file, dialect)
         except ValueError as error:
             raise Failure(f"{file}: {error}", exit_code=USAGE) from error
-        if sync and not decode_text(content()).strip():
+        if sync and not decode_text(content(), "replace").strip():
             # An empty file usually means that the program which should have written it failed.
             raise Failure(
                 f"{file} is empty, and --sync would cancel all jobs of its source",

@@ -22,7 +22,7 @@ from raftsched.cli.node.settings import (
     node_config,
     read_settings_file,
 )
-from raftsched.cli.node.variables import option_variables, unknown_variables, usable_variables
+from raftsched.cli.node.variables import option_variables, unknown_variables
 from raftsched.cli.parsing.values import ADDRESS, DURATION, PEER, HomePath, Keyword, ListOption
 from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
 from raftsched.common.logs import LOG_FORMATS, LOG_LEVELS, configure_logging
@@ -182,9 +182,6 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
             of_options = option_variables(node)
             variables = {name: text for name, text in os.environ.items() if name not in of_options}
             given = {**options, "peers": dict(peers)}
-            variables, warnings = usable_variables(
-                variables, lambda some: node_config(combine(given, read_settings_file(config_file, some)))
-            )
             settings = combine(given, read_settings_file(config_file, variables))
             config = node_config(settings)
         except SettingsError as error:
@@ -192,7 +189,7 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
             raise Failure(f"{config_file}: {error}" if is_of_file else str(error), exit_code=USAGE) from error
         level = settings.get("log_level", "info").upper()
         configure_logging(settings.get("log_format", "text"), level, node=config.node_id)
-        for warning in (*warnings, *unknown_variables(os.environ, node)):
+        for warning in unknown_variables(os.environ, node):
             logger.warning("%s", warning)
         _require_verified_grpc()
         try:

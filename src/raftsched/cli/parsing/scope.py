@@ -12,9 +12,8 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from raftsched.cli.parsing.input_warnings import warn
 from raftsched.cli.printing.exit_codes import USAGE, Failure
-from raftsched.client import ExecutionNotFound, JobNotFound, NodeTooOld, PermissionDenied, SyncClient, WorkflowNotFound
+from raftsched.client import ExecutionNotFound, JobNotFound, PermissionDenied, SyncClient, WorkflowNotFound
 from raftsched.client.messages.filters import ALL_NAMESPACES
 from raftsched.model.errors import InvalidField
 from raftsched.model.id_or_name import Candidates
@@ -41,7 +40,7 @@ class Digits(int):
 
 
 class OneValue(click.Option):
-    """An option that warns if it is given two different values. Like any click option, it uses the last one."""
+    """An option that refuses two different values, of which click would silently use the last."""
 
     def add_to_parser(self, parser: Any, ctx: click.Context) -> None:  # noqa: ARG002
         parser.add_option(obj=self, opts=self.opts, dest=self.name, action="append")
@@ -52,40 +51,27 @@ class OneValue(click.Option):
         if self.name and (given := opts.get(self.name)) and isinstance(given, list):
             if len(set(given)) > 1 and not ctx.resilient_parsing:
                 problem = f"takes one value, but got {', '.join(map(repr, given))}"
-                _warn_about_option(ctx, self.opts[0], problem, "the last one is used")
+                raise click.BadParameter(problem, ctx, param_hint=self.opts[0])
             opts = {**opts, self.name: given[-1]}
         return super().handle_parse_result(ctx, opts, args)
 
 
-def _warn_about_option(context: click.Context, flag: str, problem: str, outcome: str) -> None:
-    """Queues a warning about an empty or contradictory option, and records it for `refuse_doubtful_options`."""
-    warn(f"{flag}: {problem}; {outcome}")
-    context.meta.setdefault(__name__, click.BadParameter(problem, param_hint=flag))
-
-
-def refuse_doubtful_options() -> None:
-    """Raises BadParameter if an option was empty or contradictory. Call it before a change to many jobs."""
-    if error := click.get_current_context().meta.get(__name__):
-        raise error
-
-
 def required_labels(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """Converts the --label pairs of a filter to a dict. If a key has two values, warns and uses the last one."""
+    """Converts the --label pairs of a filter to a dict. Raises BadParameter if a key has two values."""
     labels: dict[str, str] = {}
     for key, value in pairs:
         if labels.setdefault(key, value) != value:
             problem = f"no job has both {key}={labels[key]} and {key}={value}"
-            _warn_about_option(click.get_current_context(), "--label", problem, "the last one is used")
-            labels[key] = value
+            raise click.BadParameter(f"{problem}; give one of them", param_hint="--label")
     return labels
 
 
 def given_namespace(context: click.Context) -> str:
-    """Returns the value of --namespace, or "" if the option is absent or '*'. Warns if it is empty."""
+    """Returns the value of --namespace, or "" if the option is absent or '*'. Refuses an empty one."""
     if context.get_parameter_source("namespace") is not ParameterSource.COMMANDLINE:
         return ""
     if not (namespace := context.params["namespace"]):
-        _warn_about_option(context, "--namespace", "the value is empty", "the option is ignored")
+        raise click.BadParameter("the value is empty; give a namespace, or omit the option", param_hint="--namespace")
     return "" if namespace == ALL_NAMESPACES else str(namespace)
 
 
@@ -100,8 +86,7 @@ def resolve_ids(client: SyncClient, context: click.Context) -> dict[str, Any]:
     """Returns new values for the parameters that contain ids, with each number resolved to an id or a name.
 
     `client` must use the command's namespace. Raises Failure if a number is ambiguous, or is an id in another
-    namespace; a read-only command gets a warning instead, and uses the id. An unknown id is passed on, so that the
-    command itself reports it.
+    namespace. An unknown id is passed on, so that the command itself reports it.
     """
     namespace, by = given_namespace(context), context.find_root().params.get("by")
 
@@ -114,17 +99,11 @@ def resolve_ids(client: SyncClient, context: click.Context) -> dict[str, Any]:
         # another namespace, unless the digits are also a name and the lookup must decide between the two.
         is_bound = namespace and (named or parameter != "depends_on")
         numbered = _look_up(client, kind, int(given)) if is_bound else None
-        # Nodes of release 0.1.0 return executions with an empty namespace, which is treated as unknown.
-        found = Candidates(
-            kind, word, given, (numbered.namespace or None) if numbered else None, named.id if named else 0
-        )
+        found = Candidates(kind, word, given, numbered.namespace if numbered else None, named.id if named else 0)
         try:
             return word if found.means_name(namespace, "raftsched --by ") else int(given)
         except InvalidField as error:
-            if context.command.name not in _READS:
-                raise Failure(error.message, exit_code=USAGE, field=error.field) from None
-            warn(f"{error.message}; the id is used")
-            return int(given)
+            raise Failure(error.message, exit_code=USAGE, field=error.field) from None
 
     values = {}
     for name, kind in _parameters_with_ids(context):
@@ -160,7 +139,6 @@ def _look_up_name(client: SyncClient, kind: str, word: str, namespace: str) -> A
 
 
 def _look_up(client: SyncClient, kind: str, key: int | str) -> Any:
-    # NodeTooOld counts as not found, because nodes of release 0.1.0 have no workflow names.
-    with suppress(JobNotFound, WorkflowNotFound, ExecutionNotFound, NodeTooOld):
+    with suppress(JobNotFound, WorkflowNotFound, ExecutionNotFound):
         return _LOOK_UP[kind](client, key)
     return None

@@ -5,18 +5,10 @@ from typing import Any
 
 from raftsched.cli.apply import json_reader
 from raftsched.cli.apply.file_schema import EDGES, JOB_FIELDS, job_spec
-from raftsched.cli.apply.outline import (
-    KeyPath,
-    Outline,
-    ParseError,
-    check_bounds,
-    check_undecoded,
-    path_of,
-    refuse_fence,
-)
+from raftsched.cli.apply.outline import KeyPath, ParseError, path_of, refuse_fence
 from raftsched.cli.apply.payload_checks import checked_shell_job
 from raftsched.cli.apply.value_types import TEXT, InvalidValue, ValueType, list_of, table, warn_at
-from raftsched.cli.parsing.text_files import has_undecoded, with_unix_line_ends
+from raftsched.cli.parsing.text_files import with_unix_line_ends
 from raftsched.cli.parsing.values import parse_zone
 from raftsched.cli.worker.shell_payload import SHELL_HANDLER
 from raftsched.client import Node
@@ -25,14 +17,6 @@ from raftsched.model.limits import WORKFLOW_MAX_NODES
 
 # The depth limit is generous, since payloads may be deeply nested, but it must protect Python's recursive JSON encoder.
 _MAX_DEPTH = 500
-
-
-def _retry(value: Any, key_path: KeyPath) -> Any:
-    """Converts a retry policy, in which `jitter` may also be true or false."""
-    if isinstance(value, dict) and isinstance(jitter := value.get("jitter"), bool):
-        warn_at((*key_path, "jitter"))(f"is read as {jitter:d}; write a number from 0 to 1")
-        value = value | {"jitter": int(jitter)}
-    return JOB_FIELDS["retry"].convert(value, key_path)
 
 
 # A job has the same fields as in an `apply` file, with these differences.
@@ -44,7 +28,6 @@ _JOB = table(
         # `apply` sorts a payload's keys, so that reordering them is no change. Here they keep their order.
         "payload": ValueType({}, lambda value, _: value),
         "labels": ValueType({}, lambda value, key_path: JOB_FIELDS["labels"].convert(value or {}, key_path)),
-        "retry": ValueType({}, _retry),
         "time_zone": TEXT.then(lambda name: parse_zone(name) if name else None),
     },
     required=["handler"],
@@ -78,7 +61,6 @@ def parse_workflow(text: str | bytes) -> list[Node]:
     """
     try:
         if isinstance(text, bytes):
-            check_undecoded(text, _check_bounds)
             text = with_unix_line_ends(decode_text(text))
         document = _document(text)
     except ParseError as error:
@@ -86,12 +68,14 @@ def parse_workflow(text: str | bytes) -> list[Node]:
     nodes = document.get("nodes") if isinstance(document, dict) else None
     if not isinstance(nodes, list) or len(document) != 1:
         raise ValueError('must be an object with "nodes", a list, and nothing else')
+    if len(nodes) > WORKFLOW_MAX_NODES:
+        raise BadField("nodes", f"a workflow has at most {WORKFLOW_MAX_NODES:,} steps; split this one")
     try:
         steps: list[Node] = list(_NODES.read(nodes, ("nodes",)))
     except InvalidValue as error:
         raise BadField(path_of(error.key_path), str(error)) from None
     if any(step.job.handler == SHELL_HANDLER for step in steps):
-        written = json_reader.parse(text, is_typed=False)["nodes"]
+        written = json_reader.parse(text, is_typed=False, max_depth=_MAX_DEPTH)["nodes"]
         steps = [_checked(step, written[at]["job"].get("payload"), at) for at, step in enumerate(steps)]
     return steps
 
@@ -108,21 +92,7 @@ def _checked(step: Node, written_payload: Any, position: int) -> Node:
 
 
 def _document(text: str) -> Any:
-    if has_undecoded(text):
-        raise ValueError("the file is not valid UTF-8; save it as UTF-8")
     if not text.strip():
         raise ValueError("the file is empty")
     refuse_fence(text)
-    _check_bounds(text)
-    return json_reader.parse(text, is_typed=True)
-
-
-def _check_bounds(text: str) -> None:
-    check_bounds(_within_node_limit(json_reader.outline(text)), _MAX_DEPTH)
-
-
-def _within_node_limit(outline: Outline) -> Outline:
-    for key_path, line in outline:
-        if key_path == ["nodes", WORKFLOW_MAX_NODES]:
-            raise BadField("nodes", f"a workflow has at most {WORKFLOW_MAX_NODES:,} steps; split this one")
-        yield key_path, line
+    return json_reader.parse(text, is_typed=True, max_depth=_MAX_DEPTH)

@@ -5,13 +5,12 @@ from functools import partial
 from typing import Any
 
 from raftsched.client.calls.part import Change, ClientPart
-from raftsched.client.input_warnings import warn_about_retry_zeros
 from raftsched.client.messages import convert
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import build, set_time, within
 from raftsched.client.messages.names import change_job, key_fields
 from raftsched.client.messages.payloads import encode_payload
-from raftsched.client.messages.updates import job_changes, update_on_any_release
+from raftsched.client.messages.updates import job_changes, send_update
 from raftsched.client.transport.stubs import Method, Response
 from raftsched.client.types.values import Job, Triggered
 from raftsched.v1 import job_pb2
@@ -110,14 +109,11 @@ class JobCalls(ClientPart):
         Only the job's newest 1,000 executions keep the old payload. An older one makes its next attempt with the new
         payload. `cron` replaces only the first of several expressions; the others are in `more_crons`.
         """
-        warn_about_retry_zeros(changes.get("retry"), depth=1)
         with within("job"):
             job, names = job_changes(changes)
         request = build(job_pb2.UpdateJobRequest, job=job, etag=etag, request_id=self._request_id(request_id))
         request.update_mask.paths.extend(names)
-        return convert.job_value(
-            await change_job(self, job_id, partial(update_on_any_release, self), request, "job.id")
-        )
+        return convert.job_value(await change_job(self, job_id, partial(send_update, self), request, "job.id"))
 
     async def reschedule(self, job_id: int | str, run_at: datetime, *, request_id: str | None = None) -> Job:
         """Moves a one-off job that has not fired yet to another time. Raises JobStateForbids and JobNotFound."""

@@ -354,6 +354,11 @@ def _set_retention(message: job_pb2.Retention, retention: values.Retention) -> N
 
 
 def set_retry(message: job_pb2.RetryPolicy, retry: values.RetryPolicy) -> None:
+    # On the wire, 0 means "unset", so a node would use the default.
+    if retry.max_attempts == 0:
+        raise InvalidField("must be at least 1, which means no retries", field="max_attempts")
+    if retry.multiplier == 0:
+        raise InvalidField("must be at least 1, which means a constant delay", field="multiplier")
     assign(message, "max_attempts", retry.max_attempts)
     set_duration(message.initial_backoff, retry.initial_backoff, "initial_backoff")
     if retry.max_backoff is not None:

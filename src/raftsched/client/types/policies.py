@@ -12,7 +12,6 @@ from raftsched.client.enums.policies import IfWaiting as IfWaiting
 from raftsched.client.enums.policies import JitterMode as JitterMode
 from raftsched.client.enums.policies import OverlapPolicy as OverlapPolicy
 from raftsched.client.errors import InvalidField
-from raftsched.client.input_warnings import warn_about_retry_zeros
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.messages.frozen import frozen
 
@@ -49,8 +48,6 @@ class RetryPolicy:
 
     The defaults give three attempts within three seconds. To change one field of an `App`'s longer policy, derive yours
     from it: `dataclasses.replace(LONG_RETRY, max_attempts=20)`.
-
-    A 0 for `max_attempts` or `multiplier` selects the default, and issues an InputWarning.
 
     Args:
         max_attempts: The total number of attempts, 1 to 10,000. Default: 3.
@@ -90,8 +87,6 @@ class RetryPolicy:
 
     def __post_init__(self) -> None:
         _read_seconds(self, "initial_backoff", "max_backoff", "max_elapsed")
-        if not (self.max_attempts and self.multiplier):
-            warn_about_retry_zeros({"max_attempts": self.max_attempts, "multiplier": self.multiplier}, depth=2)
 
 
 def _read_seconds(policy: object, *fields: str) -> None:

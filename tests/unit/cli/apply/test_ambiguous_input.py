@@ -1,16 +1,13 @@
 """Tests input to `apply` that could be misunderstood: templates, inherited defaults, zeros, dates and misspelt keys."""
 
 import json
-import tracemalloc
 from datetime import UTC, date, datetime, timedelta
-from pathlib import Path
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftsched.api.jobs.convert import create_jobs_command
-from raftsched.cli.apply.documents import read_documents
 from raftsched.cli.apply.interpreted_times import interpret_times
 from raftsched.cli.jobs.settings import FIELDS, Field
 from raftsched.cli.workflows.file import parse_workflow
@@ -58,9 +55,9 @@ def test_a_template_never_becomes_a_resource() -> None:
     assert (job.priority, job.labels, job.payload) == (1, {"x-team": "a"}, {"x-id": {"n": 1}})
 
 
-def test_a_job_named_like_a_template_gets_a_warning_unless_it_repeats_its_name() -> None:
+def test_a_job_named_like_a_template_is_refused_unless_it_repeats_its_name() -> None:
     toml = '[jobs.x-ray]\nhandler = "h"\nevery = "1d"\n'
-    assert "move a template to the top of the file, or confirm with the key name" in read(toml, ".toml")[1][0]
+    assert "move a template to the top of the file, or confirm with the key name" in refusal(toml, ".toml")
     assert [job.name for job in quietly(toml + 'name = "x-ray"', ".toml")] == ["x-ray"]
     assert read("jobs: {.base: &base {handler: h, every: 1d}}")[1][0].endswith("the name of a template with x-")
 
@@ -90,22 +87,22 @@ REAL_ZEROS = ("priority", "retry.jitter", "pause_after_failures")
 
 
 @pytest.mark.parametrize("field", [one for one in FIELDS if one.kind in (int, float)], ids=lambda one: one.flag)
-def test_an_explicit_zero_is_honoured_or_warned_about(field: Field) -> None:
+def test_an_explicit_zero_is_honoured_explained_or_refused(field: Field) -> None:
     zero = {field.group: {field.key: 0}} if field.group else {field.key: 0}
     job, name = {"handler": "h", "every": "1h", **zero}, field.setting.name
     text = json.dumps({"jobs": {"a": job}})
     if name in REAL_ZEROS:
         assert quietly(text)
+    elif name in ("retry.max_attempts", "retry.multiplier", "concurrency_limit"):
+        assert f"jobs.a.{name}: must be" in refusal(text)
     else:
         assert read(text)[1] == [f"jobs.a.{name}: 0 means {field.setting.zero}"]
         assert parse_workflow(json.dumps({"nodes": [{"name": "a", "job": job}]}))
 
 
 @pytest.mark.parametrize("key", ["concurrency", "rate_per_s", "burst", "weight"])
-def test_a_limit_of_zero_gets_a_warning(key: str) -> None:
-    (limit,), (warning,) = read(f"limits: {{tenant: {{t: {{{key}: 0}}}}}}")
-    assert getattr(limit, key) == 0
-    assert warning.startswith(f"limits.tenant.t.{key}: 0 means ")
+def test_a_limit_of_zero_is_refused(key: str) -> None:
+    assert f"limits.tenant.t.{key}: must be" in refusal(f"limits: {{tenant: {{t: {{{key}: 0}}}}}}")
 
 
 def test_a_capital_m_gets_a_warning_and_is_shown_as_minutes() -> None:
@@ -186,15 +183,13 @@ def test_cron_may_be_a_list() -> None:
     "job", ["*daily", "{handler: h, every: 1d, queue: &scans q}", "{<<: *daily, retry: &twice {max_attempts: 2}}"]
 )
 def test_a_job_is_not_dropped_for_an_anchor_that_is_not_its_own(job: str) -> None:
-    (applied,), (warning,) = read(f"x-daily: &daily {{handler: h, every: 1d}}\njobs: {{x-ray: {job}}}")
-    assert (applied.name, "is applied under this name" in warning) == ("x-ray", True)
+    text = f"x-daily: &daily {{handler: h, every: 1d}}\njobs: {{x-ray: {job}}}"
+    assert "jobs.x-ray: may be a template or a name" in refusal(text)
 
 
 @pytest.mark.parametrize(
     ("text", "name"),
     [
-        ("calendars: {x-mas: {dates: [2031-12-25]}}", "x-mas"),
-        ("limits: {queue: {x-large: {concurrency: 2}}}", "x-large"),
         ("jobs: {X-base: &base {handler: h, every: 1d}}", "X-base"),
         ('{"jobs": {"//wipe": {"handler": "h", "every": "1d"}}}', "//wipe"),
     ],
@@ -207,18 +202,3 @@ def test_a_resource_with_a_doubtful_name_is_applied_with_a_warning(text: str, na
 
 def test_a_glob_pattern_is_not_taken_for_a_comment() -> None:
     assert quietly(JOB + "    payload: {/*: a, /*.html: b}")[0].payload == {"/*": "a", "/*.html": "b"}
-
-
-def test_an_emoji_does_not_multiply_the_memory_for_an_oversized_file(tmp_path: Path) -> None:
-    content = '{"a": "🚀",\r\n"b": '.encode() + b"[" * (9 << 20)
-    (file := tmp_path / "deep.json").write_bytes(content)
-    for refuse in (lambda: read_documents(file), lambda: parse_workflow(content)):
-        tracemalloc.start()
-        try:
-            with pytest.raises(ValueError, match="nested more than"):
-                refuse()
-            peak_bytes = tracemalloc.get_traced_memory()[1]
-        finally:
-            tracemalloc.stop()
-        # Reading the file allocates a buffer as large as the 64 MiB limit, but does not touch its pages.
-        assert peak_bytes < 65 << 20

@@ -61,18 +61,10 @@ def test_variables_of_every_kind_override_single_keys_of_the_file(started: list[
 @pytest.mark.parametrize(
     "name", ["STARTED_AFTER", "DRAIN_GRACE", "LOG_KEEP_ENTRIES", "DISK_RESERVE", "VERIFY_EVERY", "UPGRADE_ALARM_AFTER"]
 )
-def test_an_invalid_tuning_variable_is_ignored_with_a_warning(
-    name: str, started: list[NodeConfig], caplog: pytest.LogCaptureFixture
-) -> None:
-    mail = {
-        "ALERTS_SMTP_SERVER": "mail:25",
-        "ALERTS_SMTP_SENDER": "a@example.com",
-        "ALERTS_ALLOW_EMAILS": "@example.com",
-    }
-    assert run(**{name: "?"}, **mail, RETENTION_AUDIT_RECORDS="7000").exit_code == 0
-    assert started[0].alerts.allow_emails == ("@example.com",)
-    assert [message.split()[2] for message in caplog.messages] == [f"RAFTSCHED_{name}"]
-    assert started[0].retention.audit_records == 7_000
+def test_an_invalid_tuning_variable_stops_the_node(name: str, started: list[NodeConfig]) -> None:
+    result = run(**{name: "?"})
+    assert (result.exit_code, started) == (2, [])
+    assert f"RAFTSCHED_{name}" in result.output
 
 
 @pytest.mark.parametrize(

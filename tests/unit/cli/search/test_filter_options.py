@@ -66,5 +66,4 @@ def test_a_change_by_id_keeps_to_the_namespace_that_is_named(cli: CommandLine) -
     for line in (["job", "delete", job], ["job", "trigger", job], ["execution", "cancel", execution]):
         code, error = cli.failure(*line, "--namespace", "other")
         assert (code, error["field"]) == (2, "namespace")
-    cli.text("job", "get", job, "--namespace", "")
     cli.text("job", "delete", job, "--namespace", "scoped", "--namespace", "scoped")
