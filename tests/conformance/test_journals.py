@@ -36,11 +36,12 @@ async def world(node: str) -> AsyncIterator[World]:
 
 @pytest.fixture
 def node_without_journals(tmp_path: Path) -> Iterator[str]:
-    """A node of 0.4.0, which refuses a request with a field that it does not know."""
+    """A node of the previous release whose level is pinned at 4."""
     (release,) = (one for one in RELEASES if str(one) == "0.4.0")
     with closing(MixedCluster(tmp_path / "cluster", nodes=1)) as cluster:
         cluster.start_all(release.python)
         cluster.wait_level(release.level)
+        cluster.replace(1, RELEASES[-1].python, "--upgrade-hold")
         yield cluster.addresses[1]
 
 

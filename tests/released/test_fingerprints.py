@@ -2,13 +2,13 @@
 
 import random
 import sys
+from functools import cache
 
 from google.protobuf import descriptor_pool, json_format, message_factory
 from google.protobuf.descriptor import FieldDescriptor as Field
 from google.protobuf.internal import api_implementation
 from google.protobuf.message import Message
 
-from raftsched.client.transport.compatibility import NEW_FIELDS
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.v1 import job_pb2
 from tests.released import fingerprints
@@ -36,8 +36,14 @@ JOBS = [
 ]
 
 
+@cache
+def fields_of(release: Released) -> set[str]:
+    api = release.document("surface")["api"]
+    return {f"{key.split()[1]}.{field[0]}" for key, field in api.items() if key.startswith("field ")}
+
+
 def knows(release: Released, field: Field) -> bool:
-    return field.full_name not in NEW_FIELDS or release.has(NEW_FIELDS[field.full_name].release)
+    return not field.full_name.startswith("raftsched.") or field.full_name in fields_of(release)
 
 
 def fill(message: Message, rng: random.Random, release: Released) -> None:

@@ -55,8 +55,7 @@ def test_no_tick_is_doubled_or_missed(cluster: MixedCluster, old: str, tmp_path:
     address = cluster.addresses[1]
     task = Worker([address], send_timeout=DEADLINE_S).task(name="remind")(lambda: None)
     with SyncClient([address]) as client:
-        output_of(old, "-c", PROGRAM, address, "old", "removed")
-        save("new")
+        output_of(old, "-c", PROGRAM, address, "old", "removed", "new")
         jobs = {name: client.get(f"remind@{name}", linearizable=True).id for name in ("new", "old")}
         cluster.replace(1, NEW)
         cluster.wait_level(levels.HIGHEST)

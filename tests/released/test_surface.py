@@ -1,14 +1,10 @@
 """Programs that were written against a release still find its messages, functions, commands and options."""
 
 import re
-from collections import defaultdict
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from raftsched.client.transport.compatibility import NEW_FIELDS
-from raftsched.model import levels
 from tests.conformance.builds import typescript_tools
 from tests.released.releases import RELEASES, ROOT, Released, output_of
 from tests.released.surface import breaks, surface
@@ -63,26 +59,6 @@ A, B = ["a", "POSITIONAL_OR_KEYWORD", ""], ["b", "POSITIONAL_OR_KEYWORD", "1"]
 )
 def test_breaking_changes_are_distinguished_from_additions(name: str, old: object, new: object, is_break: bool) -> None:
     assert bool(breaks({"part": {name: old}}, {"part": {name: new}})) == is_break
-
-
-@pytest.mark.suite("short")
-def test_the_client_knows_the_release_of_every_new_request_field() -> None:
-    fields, expected = defaultdict(list), {}
-    for key, field in surface()["api"].items():
-        if key.startswith("field "):
-            fields[key.split()[1]].append((key, field))
-
-    def new_fields(message: str, then: dict) -> Iterator[str]:
-        for key, field in fields[message]:
-            yield from new_fields(field[2][1:], then) if key in then else [f"{message}.{field[0]}"]
-
-    successors = [*map(str, RELEASES[1:]), levels.RELEASE_OF_LEVEL[levels.HIGHEST]]
-    for release, successor in zip(RELEASES, successors, strict=True):
-        then = release.document("surface")["api"]
-        # Nodes ignore unknown fields on a worker's stream.
-        requests = [method[0][1:] for key, method in then.items() if key.startswith("method ") and not method[2]]
-        expected |= {field: successor for request in requests for field in new_fields(request, then)}
-    assert {name: field.release for name, field in NEW_FIELDS.items()} == expected
 
 
 # buf is installed with the TypeScript SDK's tools.

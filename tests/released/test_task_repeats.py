@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from raftsched.client import Worker
+from raftsched.model.levels import HIGHEST
 from raftsched.outbox.table import new_rows
 from tests.released.mixed import NEW, MixedCluster
 from tests.released.releases import PREVIOUS, THIRD, output_of
@@ -47,6 +48,9 @@ def test_a_repeat_finds_the_job_that_an_earlier_release_sent(cluster: MixedClust
     cluster.start()
     outputs = []
     for python, run_timeout in ((old, 30), (sys.executable, 60)):
+        if python == NEW and nodes == "old":
+            cluster.replace(1, NEW)
+            cluster.wait_level(HIGHEST)
         task = Worker().task(name="invite", run_timeout=run_timeout)(lambda addresses: addresses)
         (row,) = new_rows([task.prepare(["ann"]).spec], "default", "row")
         outputs.append(

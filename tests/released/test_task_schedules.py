@@ -3,6 +3,7 @@
 import pytest
 
 from raftsched.client import JobState, SyncClient
+from raftsched.model.levels import HIGHEST
 from tests.cluster.processes import Process
 from tests.released.mixed import NEW, MixedCluster
 from tests.released.releases import FOURTH
@@ -46,12 +47,16 @@ def test_schedules_survive_an_upgrade_and_a_rollback(
     cluster.start_all(old)
     cluster.wait_level(4)
     with SyncClient([cluster.addresses[1]]) as client:
-        new = start(NEW, "new", 2)
-        until(lambda: stored() == {"shared": 2, "new": 0}, "the new worker has registered with the old node")
+        first = start(old, "first", 2)
+        until(lambda: stored() == {"shared": 2, "first": 0}, "an old worker has registered with the old node")
         shared = client.get("shared")
         assert shared.labels
+        assert first.terminate() == 0
         cluster.replace(1, NEW)
-        until(lambda: not any(job.labels for job in client.list()), "the cluster has adopted the jobs")
+        cluster.wait_level(HIGHEST)
+        new = start(NEW, "new", 2)
+        until(lambda: stored() == {"shared": 2, "new": 0}, "the new worker's schedules have replaced the first's")
+        assert not client.get("shared", linearizable=True).labels
         start(old, "old", 1)
         until(lambda: "old" in stored(), "the old worker has registered")
         records, ran = [*client.audit()], len(ticks())

@@ -95,7 +95,12 @@ def test_either_release_leads_the_other_under_load(cluster: MixedCluster, releas
     cluster.wait_level(release.level)
     load = Load(cluster, old, per_second=200)
     for number in (1, 2, 1):
-        cluster.operate("transfer", number)
+        if release == PREVIOUS:
+            cluster.operate("transfer", number)
+        else:
+            forked_output(
+                old, "-m", "raftsched.cli.main", "cluster", "transfer", str(number), "--node", cluster.addresses[1]
+            )
         load.wait_progress()
     for address in cluster.addresses.values():
         outcome = nullcontext() if release.has("0.5.0") else pytest.raises(NodeTooOld)

@@ -2,6 +2,7 @@
 
 import dataclasses
 import inspect
+import re
 from datetime import timedelta
 
 import pytest
@@ -10,7 +11,6 @@ from raftsched.cli.jobs.commands import create, job_spec
 from raftsched.client import Client, JobSpec
 from raftsched.client.messages import convert
 from raftsched.client.messages.plain_settings import DURATIONS, ENUMS, SCALARS
-from raftsched.client.transport.compatibility import NEW_FIELDS
 from raftsched.inputs import setting_table
 from raftsched.inputs.setting_table import read_from_table
 from raftsched.inputs.settings import job_settings, profile_bytes
@@ -18,6 +18,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.job_settings import SETTINGS, Setting
 from raftsched.v1 import job_pb2
+from raftsched.v1.job_pb2_comments import COMMENTS
 
 # The options without which some settings are refused.
 _NEEDED = ("--overlap=queue", "--catch-up=all", "--at-most-once")
@@ -63,8 +64,8 @@ def test_an_option_reaches_the_profile_and_comes_back(setting: Setting) -> None:
 
 def test_a_setting_names_the_release_of_its_level_in_the_proto() -> None:
     for setting in SETTINGS:
-        new = NEW_FIELDS.get(f"raftsched.v1.Job.{setting.name}")
-        assert (new.release if new else "0.1.0") == levels.RELEASE_OF_LEVEL[setting.level], setting.name
+        new = re.search(r"Since ([\d.]+)\.$", COMMENTS.get(f"raftsched.v1.Job.{setting.name}", ""))
+        assert (new[1] if new else "0.1.0") == levels.RELEASE_OF_LEVEL[setting.level], setting.name
 
 
 def test_a_setting_is_refused_below_its_level_in_any_command(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,8 +1,7 @@
 """Shares the bindings of queues to exchanges through the cluster, so that a send reaches other services' queues too.
 
 A binding is a member of two sets: its exchange's, which a send reads, and its queue's, which a delete reads. It stays
-until it is unbound or its queue is deleted. Sets need cluster level 6. Celery's usual send names its queue, and calls
-nothing here.
+until it is unbound or its queue is deleted. Celery's usual send names its queue, and calls nothing here.
 """
 
 import hashlib
@@ -16,7 +15,7 @@ from typing import NamedTuple
 from kombu import Queue
 
 from raftsched.celery.broker import Broker
-from raftsched.client.errors import DisksNearlyFull, NodeTooOld, PermissionDenied
+from raftsched.client.errors import DisksNearlyFull, PermissionDenied
 
 logger = logging.getLogger(__name__)
 
@@ -67,13 +66,13 @@ class Bindings:
         declared = [one for one in list(self._unshared.values()) if one.exchange == exchange]
         shared = self._read(_set_of("exchange", exchange))
         self._share(declared, shared)
-        return [*(shared or ()), *declared, *(one for one in self._configured() if one.exchange == exchange)]
+        return [*shared, *declared, *(one for one in self._configured() if one.exchange == exchange)]
 
     def unbind(self, binding: QueueBinding) -> None:
         self._remove([binding])
 
     def unbind_queue(self, queue: str) -> None:
-        known = [*self._unshared.values(), *self._configured(), *(self._read(_set_of("queue", queue)) or ())]
+        known = [*self._unshared.values(), *self._configured(), *self._read(_set_of("queue", queue))]
         self._remove({one for one in known if one.queue == queue})
 
     def unbind_exchange(self, exchange: str) -> None:
@@ -84,21 +83,11 @@ class Bindings:
         found = (one for queue in queues for one in _bindings_of(queue))
         return (one for one in found if not (self._unbound and one.member in self._unbound))
 
-    def _read(self, set_name: str) -> list[QueueBinding] | None:
-        """Returns None if the cluster cannot store bindings."""
-        try:
-            members = self._broker.members(set_name) if self._broker.may_have_key_values() else None
-        except NodeTooOld:
-            return None
-        return None if members is None else [QueueBinding(*json.loads(value)) for _, value in members]
+    def _read(self, set_name: str) -> list[QueueBinding]:
+        return [QueueBinding(*json.loads(value)) for _, value in self._broker.members(set_name)]
 
-    def _share(self, bindings: list[QueueBinding], shared: list[QueueBinding] | None) -> None:
+    def _share(self, bindings: list[QueueBinding], shared: list[QueueBinding]) -> None:
         for binding in bindings:
-            if shared is None:
-                # A queue that is bound under its own name is reached by that name anyway.
-                if (binding.exchange_type, binding.routing_key) != ("direct", binding.queue):
-                    self._warn(binding, "the cluster is below level 6")
-                continue
             try:
                 if binding not in shared:
                     self._join(binding)

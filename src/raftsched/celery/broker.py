@@ -24,7 +24,6 @@ from raftsched.client.errors import (
     DisksNearlyFull,
     IdempotencyConflict,
     JobNotFound,
-    NodeTooOld,
     PermissionDenied,
     QueueNotFound,
     Unauthenticated,
@@ -39,7 +38,7 @@ from raftsched.client.transport.failover import Limit, limited
 from raftsched.client.transport.pem_files import PemFiles
 from raftsched.client.transport.request_ids import RequestIds
 from raftsched.client.types.broadcasts import Broadcast, ReceivedBroadcasts
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.v1.access_pb2 import WhoAmIRequest, WhoAmIResponse
 from raftsched.v1.job_pb2 import CreateJobRequest
 
@@ -60,8 +59,6 @@ Decide = Callable[["KeyValue"], "Sequence[KeyWrite]"]
 TASK_PATIENCE_S = 600.0
 _RETRY_PAUSE_S = 0.5
 _READ_TIMEOUT_S = 10.0
-# While the cluster's level is too low for a setting, one call in this time finds out whether the level has risen.
-_LEVEL_RECHECK_S = 10.0
 
 
 class BrokerUnavailable(Exception):
@@ -81,13 +78,6 @@ class Broker:
         self._cluster.send_timeout = options.send_timeout
         # The helper process, while a Celery worker runs in this process or in the one that has forked it.
         self.helper: Helper | None = None
-        # Until this monotonic time, sends omit the settings of level 6. Threads share it without a lock, because a
-        # wrong value costs only a second call, or one job's settings.
-        self._downgrades_until_s = 0.0
-        # Likewise for the conditions of puts, which need level 7.
-        self._unconditional_until_s = 0.0
-        # The highest cluster level that a node has reported.
-        self._level = 0
 
     @property
     def apps(self) -> list[Celery]:
@@ -96,20 +86,10 @@ class Broker:
 
     def check_connection(self) -> None:
         try:
-            level = self._call(_who_am_i, ClientPart, is_patient=True).level
+            self._call(_who_am_i, ClientPart, is_patient=True)
         except Unauthenticated as error:
             error.add_note('Set RAFTSCHED_TOKEN, or "token" in broker_transport_options.')
             raise
-        self._level = max(self._level, level)
-        # A node with an empty disk reports the first level until it has read the log.
-        is_earlier = level < levels.FIFO_JOBS and level != levels.FIRST
-        self._downgrades_until_s = time.monotonic() + _LEVEL_RECHECK_S if is_earlier else 0.0
-
-    def may_have_key_values(self) -> bool:
-        """False if the cluster is known to be below level 6. A node would take seconds to refuse a call for values."""
-        if self._level < levels.KEY_VALUES:
-            self.check_connection()
-        return self._level >= levels.KEY_VALUES or self._level == levels.FIRST
 
     def check_access(self, queue: str) -> None:
         """Raises PermissionDenied for a queue that the token does not cover, which would cost a worker its session."""
@@ -120,14 +100,7 @@ class Broker:
             raise PermissionDenied(f"The grant {identity.grant.name} lacks the queue {name}: add that queue, or '*'.")
 
     def cluster_level(self) -> int:
-        level = self._call(lambda client: client.status()).level
-        self._level = max(self._level, level)
-        return level
-
-    @property
-    def has_conditional_puts(self) -> bool:
-        """False until a node has reported level 7."""
-        return self._level >= levels.CONDITIONAL_PUTS
+        return self._call(lambda client: client.status()).level
 
     def request_for(self, message: Message, queue: str, request_id: str, reference: str = "") -> CreateJobRequest:
         """Returns the request that creates the message's job; see `jobs.create_request`."""
@@ -137,21 +110,10 @@ class Broker:
 
     def create(self, request: CreateJobRequest) -> int | None:
         """Creates a job, and returns its id. Returns None if another message has used the request id."""
-        if time.monotonic() < self._downgrades_until_s:
-            jobs.downgrade(request)
-        while True:
-            try:
-                created = self._call(lambda client: ClientRpc(client).create(request), ClientPart, is_patient=True)
-            except NodeTooOld:
-                if not jobs.downgrade(request):
-                    raise
-                self._downgrades_until_s = time.monotonic() + _LEVEL_RECHECK_S
-            except IdempotencyConflict:
-                # An earlier try of this send may have been accepted before the level rose.
-                if not jobs.downgrade(request):
-                    return None
-            else:
-                return created.job.id
+        try:
+            return self._call(lambda client: ClientRpc(client).create(request), ClientPart, is_patient=True).job.id
+        except IdempotencyConflict:
+            return None
 
     def _rate_limit(self, task_name: str) -> float:
         """Returns a task's `rate_limit` in tasks per second, or 0."""
@@ -176,26 +138,14 @@ class Broker:
         return self._call(lambda client: client.read_keys(keys), KeyValueCalls, is_patient=is_patient)
 
     def update_keys(self, decisions: Mapping[str, Decide], *, is_patient: bool = True) -> None:
-        """Reads the keys, and writes what is decided. If a key changes meanwhile, that change counts as the later one.
-
-        Below level 7, the put has no condition, and so replaces such a change.
-        """
-        from raftsched.client.types.key_values import KeyValue, KeyWrite
+        """Reads the keys, and writes what is decided. If a key changes meanwhile, that change counts as the later."""
+        from raftsched.client.types.key_values import KeyValue
 
         found = dict.fromkeys(decisions, KeyValue(None, 0, False)) | self.read_keys([*decisions], is_patient=is_patient)
         writes = [write for key, decide in decisions.items() for write in decide(found[key])]
-        if writes and time.monotonic() >= self._unconditional_until_s:
-            conditional = [
-                replace(one, if_version=found[one.key].version) if one.key in found else one for one in writes
-            ]
-            try:
-                self.write_keys(conditional, is_patient=is_patient)
-            except NodeTooOld:
-                self._unconditional_until_s = time.monotonic() + _LEVEL_RECHECK_S
-            else:
-                return
-        finals = [KeyWrite.delete(one.key) for one in writes if one.key in found and found[one.key].final]
-        self.write_keys([*finals, *writes], is_patient=is_patient)
+        conditional = [replace(one, if_version=found[one.key].version) if one.key in found else one for one in writes]
+        if conditional:
+            self.write_keys(conditional, is_patient=is_patient)
 
     def wait_for_keys(self, versions: Mapping[str, int], wait_s: float, timeout_s: float) -> "dict[str, KeyValue]":
         """Returns the keys that have changed, or raises BrokerUnavailable within `timeout_s` after the wait.

@@ -76,9 +76,3 @@ def create_request(
         job.concurrency_key = job.handler[-limits.CONCURRENCY_KEY_MAX_LENGTH :]
         job.concurrency_limit, job.concurrency_rate_per_s = _UNLIMITED_CONCURRENCY, rate_per_s
     return CreateJobRequest(job=job, request_id=request_id)
-
-
-def downgrade(request: CreateJobRequest) -> bool:
-    """Clears `fifo`, which a cluster below level 6 refuses, and returns whether the request had it."""
-    was_fifo, request.job.fifo = request.job.fifo, False
-    return was_fifo

@@ -13,7 +13,6 @@ from raftsched.celery.broker import Broker, BrokerUnavailable
 from raftsched.celery.messages import Message
 from raftsched.client.errors import InvalidField, RaftschedError
 from raftsched.client.types.key_values import KeyWrite
-from raftsched.model import limits
 
 logger = logging.getLogger(__name__)
 
@@ -25,9 +24,7 @@ _SENDING_S = 3_600.0
 def send(broker: Broker, message: Message, queue: str, request_id: str) -> int | None:
     """Stores the body, creates the job, and returns its id. Returns None if another message has used the request id."""
     if len(body := messages.body_of(message)) > BODY_MAX_BYTES:
-        raise _too_large(body, BODY_MAX_BYTES)
-    if not broker.may_have_key_values():
-        raise _too_large(body, limits.PAYLOAD_MAX_BYTES, " below cluster level 6")
+        raise _too_large(body)
     # The tries of one send share their parts. A repeat by another process has a different time, and its own parts.
     owner = f"{request_id}/{message['properties'].get(revokes.SENT_PROPERTY)}"
     reference, began_s = large_values.reference_of(owner, body), time.monotonic()
@@ -49,9 +46,9 @@ def send(broker: Broker, message: Message, queue: str, request_id: str) -> int |
     return job_id
 
 
-def _too_large(body: bytes, limit_bytes: int, condition: str = "") -> InvalidField:
+def _too_large(body: bytes) -> InvalidField:
     message = (
-        f"a message with a body of {len(body):,} bytes is too large; at most {limit_bytes:,} are allowed{condition}: "
+        f"a message with a body of {len(body):,} bytes is too large; at most {BODY_MAX_BYTES:,} are allowed: "
         "store the data elsewhere, and send its location"
     )
-    return InvalidField(message, field="payload", metadata={"limit": str(limit_bytes)})
+    return InvalidField(message, field="payload", metadata={"limit": str(BODY_MAX_BYTES)})

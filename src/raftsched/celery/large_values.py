@@ -1,4 +1,4 @@
-"""Splits a value that is too large for one key or one payload over several keys. It needs cluster level 6.
+"""Splits a value that is too large for one key or one payload over several keys.
 
 The caller first writes the parts, and then stores the short *reference* that it gets in the value's place. A part's key
 depends on the whole value, so no part ever changes, and no reader can see half a value or a mixture of two.

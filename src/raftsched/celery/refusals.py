@@ -84,18 +84,7 @@ def check_queue_order(strategy: str, count: int) -> None:
         raise InvalidField(message, field="broker_transport_options['queue_order_strategy']")
 
 
-def check_backend_level(level: int) -> None:
-    if level < levels.KEY_VALUES:
-        release = levels.RELEASE_OF_LEVEL[levels.KEY_VALUES]
-        message = (
-            f"needs raftsched {release} or later on every node, and no [upgrade] hold = true. Until then, keep the "
-            "results in Redis or a database"
-        )
-        raise NodeTooOld(message, field="result_backend")
-
-
-def check_level(level: int) -> None:
-    if level < levels.START_RECORDS:
-        release = levels.RELEASE_OF_LEVEL[levels.START_RECORDS]
-        message = f"needs raftsched {release} or later on every node, and no [upgrade] hold = true"
-        raise NodeTooOld(message, field="broker_transport")
+def check_level(level: int, setting: str = "broker_transport") -> None:
+    """Raises NodeTooOld for a cluster that lacks features on which the transport and the result backend rely."""
+    if level < levels.CONDITIONAL_PUTS:
+        raise NodeTooOld("needs raftsched 1.0.0 or later on every node, and no [upgrade] hold = true", field=setting)

@@ -123,10 +123,8 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         if not (queues := sorted({one.queue for one in bound if self._matches(one, routing_key)})):
             message = f"{routing_key!r} leads to no queue of the exchange {exchange!r}: add one to task_queues"
             raise InvalidField(message, field="routing_key")
-        if self.connection.broker.may_have_key_values():
-            # Another process may repeat this send after the bindings have changed.
-            return {queue: digest(queue) for queue in queues}
-        return {queue: str(number) for number, queue in enumerate(queues)}
+        # Another process may repeat this send after the bindings have changed.
+        return {queue: digest(queue) for queue in queues}
 
     def _matches(self, binding: QueueBinding, routing_key: str) -> bool:
         kind = self.exchange_types[binding.exchange_type]

@@ -18,15 +18,8 @@ if TYPE_CHECKING:
 
 # The latest release that added API methods.
 _NEWEST_CALLS = "1.0.0"
-# How nodes before 0.5.0 refuse a large payload, and a request with one.
-_EARLIER_SIZE_LIMITS = ("at most 262,144 are", "at most 1048576 are")
-_LARGE_PAYLOADS = " (a payload above 256 KiB needs raftsched 0.5.0 or later on the nodes)"
 # The key of the trailing metadata in which gRPC carries the google.rpc.Status of an error.
 _DETAILS_KEY = "grpc-status-details-bin"
-_EXPRESSIONS = ("expression", "more_expressions", "exclude")
-_NEW_CRON_FORMS = (
-    " (this node runs 0.1.0; the forms of AWS and Quartz, ~, and names or units in full need raftsched 0.2.0 or later)"
-)
 
 
 @frozen()
@@ -541,10 +534,6 @@ def _typed(code: int, message: str, details: Iterable[Any]) -> RaftschedError:
         needed = f"This call needs raftsched {_NEWEST_CALLS} or later on the nodes ({message})"
         return NodeTooOld(needed, metadata={"release": _NEWEST_CALLS}, code=code)
     field = violations[0].field if violations else ""
-    if field.partition("cron.")[2].startswith(_EXPRESSIONS) and "node_release" not in info.metadata:
-        message += _NEW_CRON_FORMS
-    elif any(words in message for words in _EARLIER_SIZE_LIMITS):
-        message += _LARGE_PAYLOADS
     return cls(
         message,
         reason=info.reason or cls.default_reason or code_pb2.Code.Name(code),

@@ -14,7 +14,6 @@ from raftsched.client.errors import (
     ExecutionNotFound,
     InvalidField,
     JobNotFound,
-    NodeTooOld,
     UnknownName,
 )
 from raftsched.client.internal.app_rpc import AppRpc
@@ -105,8 +104,7 @@ class RaftschedBackend(BaseTaskBackend):
         lookup.created_by.namespace, lookup.created_by.request_id = app.namespace, job_name(result_id)
         try:
             AppRpc(app).call(lambda client: ClientRpc(client).call(lambda stubs: stubs.jobs.GetJob, lookup))
-        except (JobNotFound, NodeTooOld, InvalidField) as error:
-            # A node that does not know this lookup has no tombstones either.
+        except (JobNotFound, InvalidField) as error:
             if removed.has_succeeded(error) and (task := task_runs.task_of(error.metadata["handler"])):
                 fill_removed(result := ready_result(task, result_id, [], {}, self.alias, None))
                 return result

@@ -328,7 +328,7 @@ class Relay:
                 failed |= self._change([row for row, _ in some if row not in failed])
                 yield self._settle([row for row, _ in some], failed, {})
                 for row, scope in some:
-                    if row in failed and _keeps_waiting(row, failed[row]):
+                    if row in failed and _keeps_waiting(failed[row]):
                         blocked |= dict.fromkeys(scope.marks, failed[row])
 
     def _change(self, rows: Sequence[Claimed]) -> dict[Claimed, RaftschedError]:
@@ -402,7 +402,7 @@ class Relay:
         for row, error in failed.items():
             if isinstance(error, _OUTAGES):
                 outage = error
-            elif _keeps_waiting(row, error):
+            elif _keeps_waiting(error):
                 waiting_error = error
                 waiting.setdefault(_error_text(error), []).append(row)
                 if key := _order_key(row):
@@ -458,9 +458,7 @@ class Relay:
         if timed:
             # This read waits for any outage of the cluster to end, so that the outage counts towards the wait that is
             # deducted from the jobs' time limits. Otherwise the client would retry a create with outdated limits.
-            # NodeTooOld is ignored, because it too shows that a node is up.
-            with contextlib.suppress(NodeTooOld):
-                self._client.who_am_i(linearizable=True)
+            self._client.who_am_i(linearizable=True)
         jobs, expired, time_ms = [], [], now_ms()
         for row in claimed:
             job = time_limits.after_wait(row.job, row.written_ms, time_ms) if row.id in timed else row.job
@@ -500,9 +498,8 @@ def _is_full(claimed: Sequence[Claimed]) -> bool:
     return len(claimed) == ROUND_ROWS or sum(len(row.job) for row in claimed) >= ROUND_BYTES
 
 
-def _keeps_waiting(row: Claimed, error: RaftschedError) -> bool:
-    awaits_upgrade = isinstance(error, NodeTooOld) and (is_signal(row) or is_schedule(row) or error.field == "payload")
-    return awaits_upgrade or error.reason in _RETRIED_REASONS
+def _keeps_waiting(error: RaftschedError) -> bool:
+    return isinstance(error, NodeTooOld) or error.reason in _RETRIED_REASONS
 
 
 def _order_key(row: Claimed) -> ScopedKey | None:

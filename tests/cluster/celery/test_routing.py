@@ -77,7 +77,7 @@ def test_a_repeat_creates_each_job_once_although_the_bindings_have_changed(servi
 
 
 def test_the_usual_send_makes_no_call_for_bindings(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("members", "write_keys", "may_have_key_values"):
+    for name in ("members", "write_keys"):
         monkeypatch.delattr(Broker, name)
     assert queues_of(shop, shop.send("add", 1, 1, queue="mail").id) == ["mail"]
 

@@ -10,14 +10,12 @@ from typing import Any
 import pytest
 from celery import Celery, states
 from celery.app import trace
-from celery.app.task import Context
 
 from raftsched.celery.broker import Broker, BrokerUnavailable
 from raftsched.celery.results import deferred, progress
-from raftsched.client import KeyWrite, NodeTooOld
+from raftsched.client import KeyWrite
 from tests.unit.celery.support import app as app
 from tests.unit.client.conftest import node as node
-from tests.waiting import until
 
 
 def run(app: Celery, body: Callable[[Any], None], **options: Any) -> None:
@@ -57,19 +55,6 @@ def thread_paused(app: Celery) -> Iterator[None]:
         yield
 
 
-@pytest.fixture(params=[7, 6])
-def _each_level(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    write_keys = Broker.write_keys
-
-    def refusing(self: Broker, writes: list[KeyWrite], **options: Any) -> Any:
-        if request.param == 6 and any(one.if_version is not None for one in writes):
-            raise NodeTooOld("needs level 7")
-        return write_keys(self, writes, **options)
-
-    monkeypatch.setattr(Broker, "write_keys", refusing)
-
-
-@pytest.mark.usefixtures("_each_level")
 def test_a_state_is_stored_when_the_call_returns_unless_the_task_was_killed(app: Celery) -> None:
     def body(task: Any) -> None:
         for step, before in enumerate([states.FAILURE, None, "PAUSED"]):
@@ -84,16 +69,6 @@ def test_a_state_is_stored_when_the_call_returns_unless_the_task_was_killed(app:
     assert stored(app) == (states.REVOKED, None)
 
 
-def test_below_level_7_the_worker_restores_the_outcome_of_a_killed_task(
-    app: Celery, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(Broker, "has_conditional_puts", False)
-    with thread_paused(app):
-        app.backend.mark_as_revoked("t", "terminated", Context(id="t"))
-        store_elsewhere(app, "PROGRESS")
-    until(lambda: stored(app)[0] == states.REVOKED)
-
-
 def test_a_state_does_not_replace_one_that_arrives_during_its_write(app: Celery) -> None:
     def decide(_found: object) -> list[KeyWrite]:
         store_elsewhere(app, "ABORTED")
@@ -103,7 +78,6 @@ def test_a_state_does_not_replace_one_that_arrives_during_its_write(app: Celery)
     assert stored(app) == ("ABORTED", None)
 
 
-@pytest.mark.usefixtures("_each_level")
 @pytest.mark.parametrize(("later", "wanted"), [(None, ("PROGRESS", 49)), ("ABORTED", ("ABORTED", None))])
 def test_a_tight_loop_stores_its_last_state_but_not_over_a_later_one(
     app: Celery, monkeypatch: pytest.MonkeyPatch, later: str | None, wanted: object

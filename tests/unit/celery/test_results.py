@@ -14,9 +14,9 @@ from celery.utils.collections import AttributeDict
 from celery.worker import control
 from celery.worker import state as worker_state
 
-from raftsched.celery import Backend, refusals
+from raftsched.celery import Backend
 from raftsched.celery.results.store import keep_of, name_of
-from raftsched.client import InvalidField, KeyWrite, NodeTooOld, SyncClient, UnknownName
+from raftsched.client import InvalidField, KeyWrite, SyncClient, UnknownName
 from tests.unit.celery.support import app as app
 from tests.unit.celery.support import application
 from tests.unit.client.conftest import node as node
@@ -77,11 +77,6 @@ def test_a_wrong_setting_is_named(url: str, options: dict[str, str], field: str)
         with pytest.raises(InvalidField) as raised:
             app.backend.as_uri()
         assert raised.value.field == field
-
-
-def test_an_earlier_cluster_is_refused() -> None:
-    with pytest.raises(NodeTooOld, match=r"result_backend: needs raftsched 0\.6\.0"):
-        refusals.check_backend_level(5)
 
 
 def test_any_expiry_and_any_name_is_valid() -> None:

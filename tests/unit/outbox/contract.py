@@ -298,11 +298,6 @@ class RelayContract:
         assert len(self.cluster.jobs()) == 4
         assert ["payload" in row.error for row in self.relay().set_aside()] == [True]
 
-    def test_a_delayed_job_reaches_nodes_that_lack_who_am_i(self):
-        self.write(JobSpec("mail", delay=600))
-        with mock.patch.object(SyncClient, "who_am_i", side_effect=NodeTooOld()):
-            assert self.relay().hand_over() == 1
-
     def test_a_delayed_task_that_the_next_release_repeats_makes_no_second_job(self):
         def remind() -> None: ...
 

@@ -47,7 +47,7 @@ def plan_apply(request: apply_pb2.ApplyRequest, ctx: PlanContext) -> list[tuple[
 def undoes_update(plan: Plan, wanted: job_pb2.Job, ctx: PlanContext) -> bool:
     """Whether voting workers have registered this very definition, so that the plan would undo an update by hand.
 
-    client/tasks/earlier/labels.py defines the label and its digest.
+    The label has the digests of the definitions, separated by spaces, with the current one first.
     """
     job = get_job(ctx.view, plan.declared.id)
     if job is None or plan.declared.task_definition or not plan.declared.version or not plan.change.updates:

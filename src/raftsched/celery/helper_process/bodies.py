@@ -15,7 +15,7 @@ from raftsched.celery.body_registry import LABEL, REGISTRY, sending_key
 from raftsched.celery.helper_process.parent import Parent
 from raftsched.celery.protocol import RETURNED, End, Lease, Outcome
 from raftsched.client import Client, JobState, KeyWrite, RaftschedError
-from raftsched.client.errors import JobNotFound, NodeTooOld
+from raftsched.client.errors import JobNotFound
 
 logger = logging.getLogger(__name__)
 
@@ -89,8 +89,6 @@ class Bodies:
                 if time.monotonic() >= sweep_at_s:
                     sweep_at_s = time.monotonic() + _SWEEP_PAUSE_S
                     sweep_at_s += _SWEEP_PAUSE_PER_BODY_S * await sweep(self._client)
-            except NodeTooOld:
-                logger.debug("the cluster is below level 6, and so has no large messages")
             except RaftschedError as error:
                 # The session reports an outage already.
                 level = logging.DEBUG if error.retryable else logging.WARNING

@@ -1,7 +1,6 @@
 """Holds the leases of a Celery worker: its one handler passes a job to that worker, and waits for the outcome."""
 
 import asyncio
-import contextlib
 import logging
 import math
 import time
@@ -16,7 +15,7 @@ from raftsched.celery.helper_process.parent import Parent
 from raftsched.celery.helper_process.worker import HelperWorker
 from raftsched.celery.protocol import CONTENT_TYPE, READ_WITHIN_S, RETURNED, WORKER_LOST_CLASS, End, Lease, Outcome
 from raftsched.client import Client, Context, RaftschedError, StopReason
-from raftsched.client.errors import ExecutionFinished, Unavailable
+from raftsched.client.errors import Unavailable
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
 from raftsched.client.worker.leases import HeldLeaseBlock
 from raftsched.client.worker.session import Session
@@ -258,13 +257,13 @@ class Leases:
     async def _report(self, context: Context, payload: bytes, held: _Held, outcome: Outcome) -> str | None:
         """Ends the handler in the way that the outcome asks for."""
         text = truncate(outcome.text)
-        if outcome.end is End.HANDED_OVER and context.location[0].batch.allows_start_claims:
+        if outcome.end is End.HANDED_OVER:
             if outcome.retry_job:
                 # The value stays empty. A next lease would take any other as a fresh key, and start the task again.
                 context.progress("", message=retry_message(outcome.retry_job))
             delay_ms = round(min(max(1, outcome.delay_s * 1000), BACKOFF_MAX_MS))
             raise ReportedFailure(Report(text, True, outcome.classes, retry_after_ms=delay_ms, cancels=True))
-        if outcome.end in (End.SUCCEEDED, End.HANDED_OVER):
+        if outcome.end is End.SUCCEEDED:
             return text or None
         if outcome.end is End.REQUEUED:
             context.progress("", message=requeues.PAUSED)
@@ -274,9 +273,7 @@ class Leases:
         if outcome.end is End.CANCELLED:
             if context.stop_reason is not None:
                 raise ReportedFailure(Report("the task was stopped, because its job was cancelled", permanent=True))
-            if not (cancels := context.location[0].batch.allows_start_claims):
-                await self._cancel(context)
-            raise ReportedFailure(Report("the task was revoked, or has expired", permanent=True, cancels=cancels))
+            raise ReportedFailure(Report("the task was revoked, or has expired", permanent=True, cancels=True))
         if held.claim is not None and not held.has_started and await held.claim:
             context.progress(str(context.token), message="returned before it had started")
         if outcome.end is End.RETRIED:
@@ -285,15 +282,6 @@ class Leases:
             raise ReportedFailure(Report(text, retry_after_ms=_POSTPONED_MS, snooze=True))
         text = "the Celery worker has returned the task"
         raise ReportedFailure(Report(text, classes=(RETURNED_CLASS,), retry_after_ms=1, snooze=True))
-
-    async def _cancel(self, context: Context) -> None:
-        """Cancels the handler's own execution below level 6. That may interrupt this call, which has then succeeded."""
-        try:
-            with contextlib.suppress(ExecutionFinished):
-                await _patiently(lambda: self._client.cancel_execution(context.execution_id))
-        except asyncio.CancelledError:
-            if context.stop_reason is not StopReason.CANCELLED:
-                raise
 
 
 def _session_of(context: Context) -> Session:

@@ -1,4 +1,4 @@
-"""Makes a cluster Celery's result backend. It needs cluster level 6, and works with any broker.
+"""Makes a cluster Celery's result backend. It works with any broker.
 
 | File            | Job                                                                           |
 |-----------------|-------------------------------------------------------------------------------|

@@ -152,15 +152,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
             joined.append(request)
         else:
             self.store.write([put, *(self.store.replaced_parts(put) if is_progress else ())])
-        is_from_worker = state in states.PROPAGATE_STATES and request is not None and not is_in_task()
-        if is_from_worker and not self.store.broker.has_conditional_puts:
-            self._deferred.put(key, partial(self._restoring_write, put))
         return result
-
-    def _restoring_write(self, outcome: KeyWrite, found: KeyValue) -> list[KeyWrite]:
-        """Below level 7, a killed task's last write may have replaced the outcome that its worker has just stored."""
-        is_progress = not found.final and self._status_of(found.value) not in (*states.READY_STATES, *NOT_STARTED)
-        return [outcome] if is_progress else []
 
     def _progress_of(self, key: str) -> Progress:
         if (progress := _progress()) is None or progress.key != key:

@@ -44,7 +44,7 @@ class Store:
 
     def check_level(self) -> None:
         with _as_backend_errors():
-            refusals.check_backend_level(self.broker.cluster_level())
+            refusals.check_level(self.broker.cluster_level(), "result_backend")
 
     def write(self, writes: Sequence[KeyWrite]) -> list[SetStatus | None]:
         with _as_backend_errors():

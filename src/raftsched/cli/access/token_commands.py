@@ -4,7 +4,7 @@ import errno
 import os
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager, nullcontext
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -28,12 +28,10 @@ from raftsched.cli.parsing.values import DURATION, NON_EMPTY, HomePath, WholeNum
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, Failure, exit_on_failure, failure_of
 from raftsched.cli.printing.responses import print_list, print_response, table
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.client import AccessMode, Grant, NewToken, SyncClient
-from raftsched.client.errors import GrantNotFound, InvalidField, NameTaken, NodeTooOld, Unauthenticated, Unavailable
+from raftsched.client import Grant, NewToken, SyncClient
+from raftsched.client.errors import InvalidField, Unauthenticated, Unavailable
 from raftsched.common.access_tokens import new_token
 from raftsched.common.escapes import escape_controls
-from raftsched.model import grants
-from raftsched.v1 import access_pb2
 
 
 @click.group("token", epilog=EXIT_CODES_HELP)
@@ -107,10 +105,6 @@ def create(
                 created = client.create_token(
                     name, token=secret, replace=replace, overlap=overlap, reinstate=reinstate, **arguments
                 )
-            except NodeTooOld:
-                if not replace or overlap is not None or reinstate:
-                    raise
-                created = _replace_in_two_calls(connection, client, name, secret, arguments)
             except Unauthenticated:
                 # If the caller replaces its own token and the response is lost, the client's retry is refused. The
                 # replacement has then succeeded if the cluster knows the new token.
@@ -175,31 +169,6 @@ def _warn_of_remaining_admins(before: list[Grant], ended: str, *new: Grant) -> N
         warn_if_all_expire([*(one for one in before if one.name != ended), *filter(is_cluster_admin, new)])
 
 
-def _replace_in_two_calls(
-    connection: Connection, client: SyncClient, name: str, secret: str, arguments: dict[str, Any]
-) -> NewToken:
-    """Revokes a grant and creates it again, for a cluster below level 4, which cannot replace one.
-
-    Raises Failure for the caller's own grant, since the caller could not make the second call.
-    """
-    with suppress(NameTaken):
-        return client.create_token(name, token=secret, **arguments)
-    if existing := _grant_of(connection, secret):
-        if existing.name != name:
-            raise Failure(f"the token belongs to {existing.name}", advice="make a new token")
-        if _is_equal(existing, name, arguments):
-            return NewToken(token=secret, grant=existing)
-    caller = client.who_am_i(linearizable=True)
-    if caller.mode == AccessMode.ENFORCE and caller.grant is not None and caller.grant.name == name:
-        raise Failure(
-            f"{name} is your own grant, and the cluster cannot replace it in one step before level 4",
-            advice="create a token with another name, and revoke this one with it",
-        )
-    with suppress(GrantNotFound):
-        client.revoke(name)
-    return client.create_token(name, token=secret, **arguments)
-
-
 def _grant_of(connection: Connection, secret: str) -> Grant | None:
     """Returns the grant of the token `secret`, or None if the cluster does not know the token."""
     with SyncClient(connection.addresses, credentials=connection.credentials(), token=secret) as client:
@@ -207,23 +176,6 @@ def _grant_of(connection: Connection, secret: str) -> Grant | None:
             return client.who_am_i(linearizable=True).grant
         except Unauthenticated:
             return None
-
-
-def _is_equal(grant: Grant, name: str, arguments: dict[str, Any]) -> bool:
-    """Whether `grant` already is what `token create` would make from `name` and `arguments`.
-
-    A grant that expires never counts as equal, because a new one would expire later.
-    """
-    wanted = access_pb2.Grant(
-        role=f"ROLE_{arguments['role']}",
-        **{key: arguments[key] for key in ("namespace", "queues", "note", "calls_per_s", "streams")},
-    )
-    grants.fill_defaults(wanted)
-    return (
-        (grant.name, grant.role, set(grant.queues)) == (name, arguments["role"], set(wanted.queues))
-        and all(getattr(grant, key) == getattr(wanted, key) for key in ("namespace", "note", "calls_per_s", "streams"))
-        and not (grant.expire_time or arguments["expires_in"])
-    )
 
 
 @token.command("list", epilog=EXIT_CODES_HELP)

@@ -28,7 +28,6 @@ from raftsched.client import (
     Kept,
     NodeHealth,
     NodeRole,
-    NodeTooOld,
     SyncClient,
     Verdict,
     WorkerStatus,
@@ -126,8 +125,6 @@ def _first_verdict(client: SyncClient, addresses: Sequence[str]) -> ClusterHealt
     for address in addresses:
         try:
             return client.health(address)
-        except NodeTooOld:
-            reason = "Only nodes of release 0.3.0 or later assess the health of jobs."
         except RaftschedError as error:
             reason = f"The node at {address} gave no verdict: {error.message}"
     return ClusterHealth(verdict=Verdict.UNKNOWN, summary=reason, problems=())

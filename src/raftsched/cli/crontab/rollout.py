@@ -36,15 +36,12 @@ from raftsched.client import (
 )
 from raftsched.client.errors import (
     JobNotFound,
-    JobRunning,
     NameTaken,
-    NodeTooOld,
     OwnedByOther,
     RaftschedError,
     UnknownName,
 )
 from raftsched.client.messages.payloads import encode_payload
-from raftsched.model import levels
 
 # A recurring job in one of these states may still run.
 _UNFINISHED_STATES = (JobState.SCHEDULED, JobState.PAUSED)
@@ -87,11 +84,6 @@ class Rollout:
         self, client: SyncClient, options: ImportOptions, mode: Mode, show: Show, written: Sequence[ImportedJob] = ()
     ) -> None:
         self._client, self._mode, self._show, self._written = client, mode, show, written
-        self._level = client.status(linearizable=True).level
-        self._lacks_at_most_once = options.at_most_once and self._level < levels.AT_MOST_ONCE
-        if self._lacks_at_most_once:
-            omitted = options.omitted - {"at_most_once", "at_most_once_grace"}
-            options = replace(options, at_most_once=False, at_most_once_grace=None, omitted=omitted)
         self._options = options
         self._hosts = {options.queue, mode.move_from} - {""}
         # Names that another application owns, although no job may have them any more.
@@ -121,14 +113,10 @@ class Rollout:
         """Returns why the host cannot run its jobs, or "". With --require-host, raises Failure instead."""
         try:
             (host,) = self._client.hosts([self._options.queue], linearizable=True)
-        except RaftschedError as error:
-            if not self._mode.requires_host:
-                return ""
-            if isinstance(error, NodeTooOld):
-                message = "--require-host needs nodes of release 0.7.0 or later, so nothing was changed"
-                advice = "upgrade the nodes, or check the host's worker yourself and leave the option out"
-                raise Failure(message, reason=error.reason, advice=advice) from error
-            raise
+        except RaftschedError:
+            if self._mode.requires_host:
+                raise
+            return ""
         paused = f"The host {host.name} cannot run its jobs: its queue is paused." if host.paused else ""
         if (problem := host.problem or paused) and self._mode.requires_host:
             raise Failure(problem, advice="nothing was changed; check --queue and the host's service")
@@ -137,10 +125,6 @@ class Rollout:
     def _check_channels(self, plan: ImportPlan) -> None:
         """Warns if no channel would get the alerts about the host, or about a line's standard error or failure."""
         if not plan.planned:
-            return
-        if self._level < levels.WARNINGS:
-            reason = f"below level {levels.WARNINGS}, nobody is told when a command writes to standard error"
-            plan.warnings.append(Remark(0, "", f"{reason}; the cluster runs level {self._level}"))
             return
         gaps, namespace = [], self._client.namespace
         # The caller may lack the right to list rules or channels.
@@ -164,12 +148,6 @@ class Rollout:
         jobs = [job for job in found if job.host in self._hosts]
         former = () if jobs else self._written or self._last_cancelled()
         plan = plan_import(crontab, self._options, jobs, self._is_foreign, may_rename=self._mode.sync, former=former)
-        if self._lacks_at_most_once:
-            reason = (
-                f"the jobs lack at_most_once, which needs level {levels.AT_MOST_ONCE}; the cluster runs level "
-                f"{self._level}, so a command may start twice. Import with --sync --at-most-once after the upgrade"
-            )
-            plan.warnings.append(Remark(0, "", reason))
         if plan.planned and not jobs:
             self._check_other_hosts(plan, found)
             self._check_other_sources(plan)
@@ -201,8 +179,7 @@ class Rollout:
         would remove the doubles. The file is not taken for that source: a wrong guess would prune another's jobs.
         """
         options, by_source = self._options, defaultdict[str, list[ImportedJob]](list)
-        # The filter `recurring` only shortens the list, and nodes before 0.3.0 refuse it.
-        for job in self._jobs(queue=options.queue, handler=SHELL_HANDLER, recurring=self._level >= levels.AT_MOST_ONCE):
+        for job in self._jobs(queue=options.queue, handler=SHELL_HANDLER, recurring=True):
             if (source := job.spec.labels.get(SOURCE_LABEL)) and source != options.source:
                 by_source[source].append(job)
         lines = [one.line.traits for one in plan.planned]
@@ -262,13 +239,9 @@ class Rollout:
 
     def _create_new(self, plan: ImportPlan) -> Outcome:
         new = [one for one in plan.planned if one.job is None]
-        if self._level < levels.APPLY:
-            return Outcome(plan, _by_line(new, [*map(self._ensure_without_apply, new)]))
         return Outcome(plan, _by_line(new, self._apply([one.spec for one in new], new) if new else []))
 
     def _sync(self, plan: ImportPlan) -> Outcome:
-        if self._level < levels.APPLY:
-            return self._sync_without_apply(plan)
         planned, prune = plan.planned, not plan.is_broken
         # A job that is listed as it is stays unchanged, and is not pruned.
         kept = [job.spec for job in plan.kept if job.name and job.host == self._options.queue] if prune else []
@@ -328,32 +301,6 @@ class Rollout:
             advice = f"change that job in its application, or remove its label {SOURCE_LABEL} there"
             raise Failure(error.message, reason=error.reason, advice=advice) from error
 
-    def _sync_without_apply(self, plan: ImportPlan) -> Outcome:
-        """Makes the changes one by one, in a cluster whose level has no `apply`."""
-        if not self._mode.dry_run:
-            self._free_names(plan)
-        outcome = Outcome(plan, _by_line(plan.planned, [*map(self._ensure_without_apply, plan.planned)]))
-        for job in plan.gone:
-            assert job.id is not None
-            try:
-                if not self._mode.dry_run:
-                    self._client.cancel(job.id)
-                outcome.pruned.append(_result(job.name, EnsureOutcome.PRUNED, job))
-            except JobRunning as error:
-                outcome.obstacles[job.id] = error.message
-        return outcome
-
-    def _ensure_without_apply(self, one: PlannedJob) -> Ensured:
-        name = one.spec.name or ""
-        if one.job is None:
-            created = None if self._mode.dry_run else _imported(self._client.create_spec(one.spec))
-            return _result(name, EnsureOutcome.CREATED, created)
-        if not _changes(one.job.spec, one.spec):
-            return _result(name, EnsureOutcome.UNCHANGED, one.job)
-        if not self._mode.dry_run:
-            self._update(one)
-        return _result(name, EnsureOutcome.UPDATED, one.job)
-
 
 def _counts(job: Job) -> bool:
     """Whether the job can be a line's job. The import ignores other jobs, and reuses their names."""
@@ -408,10 +355,7 @@ def _by_line(planned: Sequence[PlannedJob], results: Sequence[Ensured]) -> dict[
 
 
 def _changes(old: JobSpec, new: JobSpec) -> dict[str, Any]:
-    """Returns the arguments of `update` that turn one spec into the other.
-
-    They name only what differs, because a node of an earlier release refuses the names of newer settings.
-    """
+    """Returns the arguments of `update` that turn one spec into the other."""
     names = [one.name for one in fields(JobSpec) if one.name not in ("payload", "content_type")]
     changes = {name: getattr(new, name) for name in names if getattr(old, name) != getattr(new, name)}
     if encode_payload(old.payload)[0] != encode_payload(new.payload)[0]:

@@ -9,7 +9,7 @@ import click
 from raftsched.cli.connection import Connection
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.printing.output import print_json
-from raftsched.client import ExecutionNotFound, NodeTooOld, NotDeadLetter, ReplayPreview, SyncClient
+from raftsched.client import ExecutionNotFound, NotDeadLetter, ReplayPreview, SyncClient
 from raftsched.common.escapes import escape_controls
 from raftsched.model.phrases import NOT_UNDONE, counted
 
@@ -31,9 +31,6 @@ def warn(client: SyncClient, execution_ids: Sequence[int]) -> None:
         except (ExecutionNotFound, NotDeadLetter):
             # The replay reports that itself, or returns the id of the earlier replay.
             continue
-        except NodeTooOld:
-            # Such a node has no previews, but it can replay.
-            return
         if preview.warning:
             click.echo(_text(number, preview, is_replayed=True), err=True)
 

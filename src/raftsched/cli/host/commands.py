@@ -154,22 +154,9 @@ def _is_current(connection: Connection, token: str, wanted: HostFile, namespace:
 def _create_token(
     client: SyncClient, wanted: HostFile, namespace: str, rotates: bool, overlap: timedelta | None
 ) -> str:
-    def create(role: Role) -> str:
-        return client.create_token(
-            f"host-{wanted.name}", role, namespace=namespace, queues=wanted.queues, replace=rotates, overlap=overlap
-        ).token
-
-    try:
-        return create(Role.HOST)
-    except (errors.NodeTooOld, errors.InvalidField) as error:
-        if error.field != "grant.role":
-            raise
-    token = create(Role.WORKER)
-    _warn(
-        "the cluster is too old for the role host, so the token has the role worker, which can read other hosts'"
-        " results; after the upgrade, repeat this command with --replace"
-    )
-    return token
+    return client.create_token(
+        f"host-{wanted.name}", Role.HOST, namespace=namespace, queues=wanted.queues, replace=rotates, overlap=overlap
+    ).token
 
 
 @host.command("install", epilog=EXIT_CODES_HELP)

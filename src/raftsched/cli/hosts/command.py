@@ -2,8 +2,7 @@
 
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator
-from contextlib import suppress
+from collections.abc import Callable
 from functools import partial
 
 import click
@@ -19,8 +18,7 @@ from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP, NOT_FOUND,
 from raftsched.cli.printing.output import print_json, print_table, shortened
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.search.searching import ProgressLine
-from raftsched.client import AlertKind, Host, Job, NodeTooOld, SyncClient
-from raftsched.model.handler_sets import is_job_of_host
+from raftsched.client import AlertKind, Host, Job, SyncClient
 from raftsched.model.limits import PAGE_SIZE_MAX
 
 _DETAIL_LENGTH = 400
@@ -80,12 +78,8 @@ def hosts(
             page_size=PAGE_SIZE_MAX,
             linearizable=True,
         )
-        jobs = (
-            _jobs_of_hosts(search, progress) if host_jobs else list(search(on_progress=_advising(connection, progress)))
-        )
-        errors = {}
-        with suppress(NodeTooOld):
-            errors = {one.job_id: one.error for one in client.alerts() if one.kind is AlertKind.STANDARD_ERROR}
+        jobs = list(search(host_jobs=True) if host_jobs else search(on_progress=_advising(connection, progress)))
+        errors = {one.job_id: one.error for one in client.alerts() if one.kind is AlertKind.STANDARD_ERROR}
         statuses = host_statuses(jobs, _hosts_of(client, jobs), errors)
         if not statuses:
             advice = "NAME is a job with `hosts` in an apply file; for a single job, use `raftsched why`"
@@ -101,15 +95,6 @@ def hosts(
     if problems:
         print_warnings()
         sys.exit(ERROR)
-
-
-def _jobs_of_hosts(search: Callable[..., Iterator[Job]], progress: ProgressLine) -> list[Job]:
-    try:
-        return list(search(host_jobs=True))
-    except NodeTooOld:
-        warn("all jobs were searched, because finding those of hosts by name needs raftsched 1.0.0 on the nodes")
-        found = search(on_progress=progress.show)
-        return [job for job in found if is_job_of_host(job.name or "", job.queue, job.handler, job.labels)]
 
 
 def _advising(connection: Connection, progress: ProgressLine) -> Callable[[float], None]:
@@ -138,15 +123,11 @@ def _hosts_of(client: SyncClient, jobs: list[Job]) -> dict[tuple[str, str], Host
     queues = defaultdict[str, set[str]](set)
     for job in jobs:
         queues[job.handler].add(job.queue)
-    try:
-        return {
-            (host.name, handler): host
-            for handler, names in queues.items()
-            for host in client.hosts(sorted(names), handler=handler)
-        }
-    except NodeTooOld:
-        warn("missing workers and paused queues are not shown, because that needs raftsched 0.7.0 on the nodes")
-        return {}
+    return {
+        (host.name, handler): host
+        for handler, names in queues.items()
+        for host in client.hosts(sorted(names), handler=handler)
+    }
 
 
 def _print(statuses: list[HostStatus]) -> None:

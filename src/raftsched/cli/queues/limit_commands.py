@@ -1,6 +1,5 @@
 """`raftsched limit`: manages the rate limits and concurrency limits of queues, tenants and handlers."""
 
-from contextlib import suppress
 from typing import Any
 
 import click
@@ -11,7 +10,7 @@ from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_table, shortened
 from raftsched.cli.printing.responses import print_list, print_response, table
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.client import HealthProblemKind, Limit, LimitScope, NodeTooOld
+from raftsched.client import HealthProblemKind, Limit, LimitScope
 from raftsched.model.limits import ALL_HANDLERS
 
 _SCOPE = Keyword([scope.lower() for scope in LimitScope if scope != LimitScope.UNSPECIFIED])
@@ -153,10 +152,9 @@ def list_limits(connection: Connection, count: int) -> None:
     with connection.client() as client:
         found = client.limits(linearizable=True)
         print_list(connection, "limits", found, count, table(_COLUMNS, _row, empty="there are no limits"))
-        with suppress(NodeTooOld):
-            for problem in () if connection.as_json else client.health().problems:
-                if problem.kind == HealthProblemKind.HANDLER_PACED:
-                    click.echo(problem.summary)
+        for problem in () if connection.as_json else client.health().problems:
+            if problem.kind == HealthProblemKind.HANDLER_PACED:
+                click.echo(problem.summary)
 
 
 @limit.command("delete", epilog=EXIT_CODES_HELP)

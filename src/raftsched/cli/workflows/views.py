@@ -1,8 +1,7 @@
 """The read-only workflow commands: `raftsched workflow list`, `get` and `history`."""
 
 import sys
-from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from itertools import islice
 from typing import Any
@@ -18,7 +17,7 @@ from raftsched.cli.printing.output import cell, print_facts, print_json, print_t
 from raftsched.cli.printing.responses import print_list, table
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.schedules.options import time_or_delay
-from raftsched.client import NodeRun, NodeState, NodeTooOld, RunState, WorkflowInfo, WorkflowRun, WorkflowState
+from raftsched.client import NodeRun, RunState, WorkflowInfo, WorkflowRun, WorkflowState
 from raftsched.model.failure_groups import main_line
 
 
@@ -74,26 +73,15 @@ def get(connection: Connection, workflow_id: int | str, namespace: str, at: str 
     """
     when = time_or_delay(at, tz, "--at") if at else None
     until = when if when is None or isinstance(when, datetime) else datetime.now(UTC) + when
-    info: WorkflowInfo | None = None
-    run: WorkflowRun | None = None
     with connection.client(namespace) as client:
-        try:
-            run = client.workflow_run(workflow_id, until, linearizable=True)
-            # The run may belong to an earlier workflow of the same name, which `apply` has replaced. So the workflow is
-            # fetched by the id that the run implies: a workflow's id is the lowest job id of its steps.
-            workflow_id = min(node.job_id for node in run.nodes)
-            info = client.get_workflow(workflow_id)
-        except NodeTooOld:
-            # A cluster of release 0.1.0 cannot report runs. The steps' jobs are listed instead, unless --at asks for a
-            # particular run.
-            if at:
-                raise
-        needs_jobs = connection.as_json or run is None
-        nodes = list(client.workflow(workflow_id, page_size=1_000, linearizable=True)) if needs_jobs else []
+        run = client.workflow_run(workflow_id, until, linearizable=True)
+        # The run may belong to an earlier workflow of the same name, which `apply` has replaced. So the workflow is
+        # fetched by the id that the run implies: a workflow's id is the lowest job id of its steps.
+        workflow_id = min(node.job_id for node in run.nodes)
+        info = client.get_workflow(workflow_id)
+        nodes = list(client.workflow(workflow_id, page_size=1_000, linearizable=True)) if connection.as_json else []
     if connection.as_json:
         print_json({"id": workflow_id, "nodes": nodes, "workflow": info, "run": run})
-    elif info is None or run is None:
-        _print_jobs(nodes)
     else:
         _print_run(info, run)
 
@@ -167,16 +155,6 @@ def _node_row(node: NodeRun) -> tuple[object, ...]:
         node.rule if node.depends_on else "",
         shortened(main_line(error)),
     )
-
-
-def _print_jobs(nodes: Sequence[NodeState]) -> None:
-    """Prints the steps' job states. This is the fallback for a cluster of release 0.1.0, which does not report runs."""
-    rows = [
-        (node.name, node.job.state if node.job else "removed", node.job and node.job.id, node.depends_on)
-        for node in nodes
-    ]
-    print_table(("node", "state", "job", "depends on"), rows, empty="")
-    click.echo(f"{len(nodes)} nodes: {_totals(Counter(row[1] for row in rows))}")
 
 
 def _took(start: datetime | None, end: datetime | None) -> object:

@@ -23,7 +23,6 @@ from google.rpc import code_pb2
 from raftsched.client import tracing
 from raftsched.client.errors import ClientClosed, PermissionDenied, RaftschedError, Unauthenticated, from_refusal
 from raftsched.client.transport import blocking
-from raftsched.client.transport.compatibility import is_unknown_field
 from raftsched.client.transport.failover import (
     Limit,
     NodePool,
@@ -36,6 +35,7 @@ from raftsched.client.transport.failover import (
 from raftsched.client.transport.network import was_never_sent
 from raftsched.client.transport.send_streams import retry_after_s
 from raftsched.client.transport.stubs import Metadata, Method, Response, Stubs
+from raftsched.client.transport.unknown_fields import is_unknown_field
 from raftsched.v1 import dedup_pb2, job_pb2
 
 # The limits of one bulk call, from job.proto and dedup.proto: create requests, dedup key requests, and bytes. The byte
@@ -281,7 +281,7 @@ class _Coalescer(ABC):
                 continue
             error = from_refusal(outcome.error)
             if is_unknown_field(error) or isinstance(error, PermissionDenied | Unauthenticated):
-                # Only a single call retries without a field that the node is too old for, or with a replaced token.
+                # Only a single call names a field that the node is too old for, or retries with a replaced token.
                 pending.wake()
                 continue
             pending.fail(error)

@@ -17,7 +17,7 @@ from raftsched.client.messages.fields import counted_from, within
 from raftsched.client.messages.task_payloads import RetrySource, retry_source_of
 from raftsched.client.transport import blocking, request_ids
 from raftsched.client.transport.busy_loop import second_try
-from raftsched.client.transport.delays import create_on_any_release
+from raftsched.client.transport.creates import create_or_repeat
 from raftsched.client.types.policies import IfRunning, IfRunningChoice, IfWaiting, IfWaitingChoice
 from raftsched.client.types.schedules import CalendarUse, FoldPolicy, GapPolicy
 from raftsched.client.types.values import (
@@ -117,7 +117,7 @@ class CreateCalls(ClientPart):
         with within("job"):
             job = convert.job_message(spec, self.namespace)
         request = job_pb2.CreateJobRequest(job=job, request_id=self._request_id(request_id))
-        response = await create_on_any_release(self, self._create, request, [retry_source_of(spec.payload)])
+        response = await create_or_repeat(self, self._create, request, [retry_source_of(spec.payload)])
         request_ids.succeeded(request.request_id)
         return convert.job_value(response.job, existed=response.existed, merged=response.merged)
 
@@ -229,4 +229,4 @@ class BatchSender:
         call = partial(self._client._mutate, lambda stubs: stubs.jobs.BatchCreateJobs)
         sources = self._retry_sources[len(self._ids) : len(self._ids) + len(batch.jobs)]
         with counted_from(len(self._ids)):
-            self._ids += (await create_on_any_release(self._client, call, batch, sources)).job_ids
+            self._ids += (await create_or_repeat(self._client, call, batch, sources)).job_ids

@@ -12,7 +12,7 @@ from raftsched.client import tracing
 from raftsched.client.calls.coalescing import BULK_REQUESTS, Bulk, Pending, new_send
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import IdempotencyConflict, RaftschedError
-from raftsched.client.transport.delays import create_on_any_release, without_rules
+from raftsched.client.transport.creates import create_or_repeat, without_rules
 from raftsched.v1 import job_pb2
 
 T = TypeVar("T")
@@ -85,7 +85,7 @@ async def _create_in_bulk(client: ClientPart, creations: Bulk) -> None:
 async def _create_alone(client: ClientPart, creation: Pending) -> None:
     """Sends one request, and sets its outcome. Raises only if the cluster is unavailable."""
     try:
-        creation.succeed(await create_on_any_release(client, partial(client._create, id_only=True), creation.request))
+        creation.succeed(await create_or_repeat(client, partial(client._create, id_only=True), creation.request))
     except RaftschedError as error:
         creation.fail(error)
         if error.retryable:

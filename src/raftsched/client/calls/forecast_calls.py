@@ -1,7 +1,7 @@
 """Client methods for forecasts: schedule previews, the upcoming load, and daylight saving time changes."""
 
 from collections.abc import Sequence
-from datetime import UTC, datetime
+from datetime import datetime
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages import convert
@@ -15,7 +15,6 @@ from raftsched.client.messages.fields import (
     within,
 )
 from raftsched.client.messages.names import key_fields
-from raftsched.client.transport.delays import with_times
 from raftsched.client.types import forecasts
 from raftsched.client.types.queues import rates_value
 from raftsched.client.types.values import JobSpec
@@ -42,7 +41,6 @@ class ForecastCalls(ClientPart):
         request = build(job_pb2.PreviewScheduleRequest, job=job, count=count)
         if after is not None:
             set_time(request.after, after, "after")
-        request = with_times(request, after or datetime.now(UTC))
         return _preview(await self._call(lambda stubs: stubs.jobs.PreviewSchedule, request))
 
     async def compare_schedules(

@@ -14,7 +14,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import NamedTuple
 
-from raftsched.client.errors import NodeTooOld, RaftschedError
+from raftsched.client.errors import RaftschedError
 from raftsched.client.transport import blocking
 from raftsched.v1.execution_pb2 import AwaitedResult, WaitForResultsRequest, WaitForResultsResponse
 
@@ -25,8 +25,8 @@ _SHORT_S = 0.05
 # Each result makes the other ids of its call travel again, so calls have few ids, unless that would take many calls.
 _USUAL_IDS, _MAX_IDS = 64, 1_000
 _FULL_CALLS, _SPARE_CALLS = 16, 4
-# How long waiters poll instead, after an error and after a node has lacked the call.
-_AFTER_ERROR_S, _AFTER_OLD_NODE_S = 1.0, 60.0
+# How long waiters poll instead, after an error.
+_AFTER_ERROR_S = 1.0
 
 Send = Callable[[WaitForResultsRequest], Awaitable[WaitForResultsResponse]]
 # (job id, 0) or (0, execution id)
@@ -129,10 +129,9 @@ class LongPolls:
         found: dict[Key, AwaitedResult | None]
         try:
             found = {(one.job_id, 0 if one.job_id else one.execution_id): one for one in (await send(request)).outcomes}
-        except RaftschedError as error:
+        except RaftschedError:
             # Each waiter's next poll fails over to another node, or raises the error that concerns that waiter.
-            pause_s = _AFTER_OLD_NODE_S if isinstance(error, NodeTooOld) else _AFTER_ERROR_S
-            self._usable_from_s = blocking.now_s() + pause_s
+            self._usable_from_s = blocking.now_s() + _AFTER_ERROR_S
             found = dict.fromkeys(one.key for one in call.waiters)
         with self._lock:
             for waiter in call.waiters:

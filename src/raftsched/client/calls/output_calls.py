@@ -1,25 +1,18 @@
-"""`Client.output`, which reads an execution's output with long polls, or from GetExecution on nodes before 0.6.0."""
+"""`Client.output`, which reads an execution's output with long polls."""
 
 from collections.abc import AsyncIterator
 
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.errors import NodeTooOld, RaftschedError
+from raftsched.client.errors import RaftschedError
 from raftsched.client.messages.fields import build
 from raftsched.client.transport import blocking
 from raftsched.client.types.outputs import OutputPart
-from raftsched.v1 import execution_pb2
-from raftsched.v1.execution_pb2 import GetExecutionRequest, GetOutputRequest, GetOutputResponse
+from raftsched.v1.execution_pb2 import GetOutputRequest, GetOutputResponse
 
 # A node that hangs delays the output by this time and the timeout of one attempt.
 _LONGEST_POLL_S = 5
-# The pause after a long poll has failed, and between two reads from a node before 0.6.0.
+# The pause after a long poll has failed.
 _PAUSE_S = 0.5
-_ENDS = (
-    execution_pb2.EXECUTION_STATE_SUCCEEDED,
-    execution_pb2.EXECUTION_STATE_DEAD_LETTER,
-    execution_pb2.EXECUTION_STATE_CANCELLED,
-)
-_NOT_LIVE = "Live output needs raftsched 0.6.0 on all nodes, so the output appears when the attempt has ended."
 
 
 class OutputCalls(ClientPart):
@@ -30,8 +23,7 @@ class OutputCalls(ClientPart):
     ) -> AsyncIterator[OutputPart]:
         """Yields what an execution's attempts have logged and printed so far, oldest first. Raises ExecutionNotFound.
 
-        The output of a running attempt comes from its worker. Below cluster level 6, there is only the last 8 KiB of
-        each ended attempt.
+        The output of a running attempt comes from its worker.
 
         Args:
             execution_id: The execution.
@@ -41,16 +33,6 @@ class OutputCalls(ClientPart):
         """
         request = build(GetOutputRequest, execution_id=execution_id, attempt_token=attempt_token, from_end=from_end)
         request.read.linearizable = True
-        shown_token = 0
-        try:
-            async for part in self._output_parts(request, follow):
-                shown_token = part.attempt_token if part.text else shown_token
-                yield part
-        except NodeTooOld:
-            async for part in self._stored_tails(request, follow, shown_token):
-                yield part
-
-    async def _output_parts(self, request: GetOutputRequest, follow: bool) -> AsyncIterator[OutputPart]:
         remarked, last = (0, ""), None
         while True:
             response = await self._poll_output(request, follow)
@@ -90,22 +72,3 @@ class OutputCalls(ClientPart):
                 self._index = max(self._index, response.index)
                 return response
         return await self._call(lambda stubs: stubs.executions.GetOutput, request)
-
-    async def _stored_tails(self, asked: GetOutputRequest, follow: bool, shown_token: int) -> AsyncIterator[OutputPart]:
-        request, has_remarked = GetExecutionRequest(id=asked.execution_id, read=self._read(True)), False
-        while True:
-            execution = (await self._call(lambda stubs: stubs.executions.GetExecution, request)).execution
-            attempts = [one for one in execution.attempts if asked.attempt_token in (0, one.token)]
-            if asked.from_end and attempts and not shown_token:
-                shown_token = attempts[-1].token - 1
-            for one in attempts:
-                if one.outcome and one.output and one.token > shown_token:
-                    shown_token = one.token
-                    yield OutputPart(attempt=one.number, attempt_token=one.token, text=one.output)
-                elif not one.outcome and not has_remarked:
-                    has_remarked = True
-                    yield OutputPart(attempt=one.number, attempt_token=one.token, remark=_NOT_LIVE)
-            has_ended = all(one.outcome for one in attempts) if asked.attempt_token else execution.state in _ENDS
-            if has_ended or not follow:
-                return
-            await blocking.sleep(_PAUSE_S)

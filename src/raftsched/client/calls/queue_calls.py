@@ -46,7 +46,7 @@ class QueueCalls(ClientPart):
     async def queue_history(self, name: str, *, linearizable: bool = False) -> list[QueueHistoryStep]:
         """Returns the queue's statistics for the last 24 hours, in ten-minute intervals, oldest first.
 
-        The cluster must be at level 3 (release 0.3.0) or later. Raises QueueNotFound.
+        Raises QueueNotFound.
         """
         request = build(queue_pb2.GetQueueHistoryRequest, name=name, read=self._read(linearizable))
         return history_values(await self._call(lambda stubs: stubs.queues.GetQueueHistory, request))
@@ -89,7 +89,7 @@ class QueueCalls(ClientPart):
     ) -> list[Host]:
         """Says whether these queues can run the handler's jobs. Without names, it returns the namespace's hosts.
 
-        A host is a queue with scheduled shell jobs that are named after it. Needs release 0.7.0.
+        A host is a queue with scheduled shell jobs that are named after it.
         """
         read = self._read(linearizable)
         request = build(queue_pb2.ListHostsRequest, namespace=self.namespace, handler=handler, read=read)
@@ -111,7 +111,7 @@ class QueueCalls(ClientPart):
         """Returns each handler's rate, failures, waits and run times, beside those of the day before.
 
         `namespace` is all by default. `handler` matches a whole name, and `text` a part of one. `period` is 10 minutes,
-        1 hour or 24 hours; by default, the longest that leaves earlier history. Needs level 6 (release 0.6.0).
+        1 hour or 24 hours; by default, the longest that leaves earlier history.
         """
         namespace = "" if namespace == ALL_NAMESPACES else namespace
         request = build(queue_pb2.ListHandlerStatsRequest, namespace=namespace, handler=handler, text=text)

@@ -1,19 +1,15 @@
-"""Sends ChangeSchedules requests. A cluster below level 7 gets the Apply request of release 0.6.0, if there is one."""
+"""Sends the changes of named schedules: ChangeSchedules requests, and the Apply requests in old rows of an outbox."""
 
 from collections import deque
 from collections.abc import Sequence
-from contextlib import suppress
 from functools import partial
 
 from raftsched.client.calls.coalescing import BULK_REQUESTS, Bulk, Pending
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.errors import IdempotencyConflict, InvalidField, JobNotFound, NodeTooOld, RaftschedError
-from raftsched.client.messages.convert_schedules import is_interval
+from raftsched.client.errors import IdempotencyConflict, InvalidField, RaftschedError
 from raftsched.client.messages.task_payloads import RetrySource
 from raftsched.client.transport import request_ids
-from raftsched.client.transport.compatibility import is_unknown_field
 from raftsched.client.transport.default_repeats import repeat_with_other_defaults
-from raftsched.common.schedule_owners import application_of
 from raftsched.v1 import apply_pb2, job_pb2
 
 # The extra time that a call gets for each of its changes.
@@ -24,10 +20,8 @@ async def change_schedules(
     client: ClientPart,
     request: job_pb2.ChangeSchedulesRequest,
     sources: Sequence[RetrySource],
-    *,
-    is_stored: bool = False,
 ) -> Sequence[job_pb2.ScheduleResult]:
-    """Makes the changes, and returns their results. `is_stored` says that the request may be sent again much later.
+    """Makes the changes, and returns their results.
 
     `sources` says where the retry policy of each change comes from; it is "own" for a change that saves nothing.
     """
@@ -37,7 +31,7 @@ async def change_schedules(
         lookup = job_pb2.GetJobRequest(name=name, read=client._read(linearizable=True))
         return (await client._call(lambda stubs: stubs.jobs.GetJob, lookup)).job
 
-    send = partial(_change_on_any_release, client, is_stored=is_stored)
+    send = partial(_change, client)
     try:
         return await send(request)
     except IdempotencyConflict as conflict:
@@ -54,21 +48,11 @@ def _stored_source(change: job_pb2.ScheduleChange) -> RetrySource:
     return "own" if is_given or not change.HasField("save") else "usual"
 
 
-async def _change_on_any_release(
-    client: ClientPart, request: job_pb2.ChangeSchedulesRequest, *, is_stored: bool
-) -> Sequence[job_pb2.ScheduleResult]:
+async def _change(client: ClientPart, request: job_pb2.ChangeSchedulesRequest) -> Sequence[job_pb2.ScheduleResult]:
     if len(request.changes) > 1:
         work_s = _WORK_S * len(request.changes)
         return (await client._mutate(lambda stubs: stubs.jobs.ChangeSchedules, request, work_s)).results
-    try:
-        return [await _change_one(client, request)]
-    except RaftschedError as error:
-        if not (isinstance(error, NodeTooOld) or is_unknown_field(error)):
-            raise
-        if (earlier := _as_apply(request, is_stored=is_stored)) is None:
-            needs = "raftsched 0.7.0 or later on every node, and no [upgrade] hold = true"
-            raise NodeTooOld(f"This change of a schedule needs {needs}.", metadata={"release": "0.7.0"}) from error
-    return [await change_by_apply(client, earlier)]
+    return [await _change_one(client, request)]
 
 
 async def _change_one(client: ClientPart, request: job_pb2.ChangeSchedulesRequest) -> job_pb2.ScheduleResult:
@@ -84,41 +68,14 @@ async def _change_one(client: ClientPart, request: job_pb2.ChangeSchedulesReques
     return result
 
 
-def _as_apply(request: job_pb2.ChangeSchedulesRequest, *, is_stored: bool) -> apply_pb2.ApplyRequest | None:
-    (change,) = request.changes
-    job, name = change.save, f"{change.handler}@{change.name}"
-    is_zoned_interval = job.cron.time_zone and is_interval(job.cron.expression)
-    recurs = job.HasField("interval") or (job.HasField("cron") and not is_zoned_interval)
-    if change.HasField("paused") or not (change.remove or recurs):
-        return None
-    earlier = apply_pb2.ApplyRequest(
-        namespace=request.namespace,
-        application=application_of(name),
-        prune=change.remove,
-        request_id=request.request_id,
-        remember_request=is_stored,
-    )
-    if recurs:
-        earlier.jobs.append(job)
-        earlier.jobs[0].name = name
-    return earlier
-
-
-async def change_by_apply(client: ClientPart, request: apply_pb2.ApplyRequest) -> job_pb2.ScheduleResult:
-    """Makes a change in the form of release 0.6.0."""
+async def _change_by_apply(client: ClientPart, request: apply_pb2.ApplyRequest) -> job_pb2.ScheduleResult:
+    """Makes a change that an outbox has stored as an Apply request."""
     try:
         results = (await client._mutate(lambda stubs: stubs.apply.Apply, request)).results
     except InvalidField as error:
         error.field = error.field.replace("jobs[0]", "changes[0].save", 1)
         raise
-    result = job_pb2.ScheduleResult(existed=any(one.outcome != apply_pb2.ENSURE_OUTCOME_CREATED for one in results))
-    if request.jobs and results and not request.remember_request:
-        # Another caller may have deleted the job already.
-        with suppress(JobNotFound):
-            read = job_pb2.GetJobRequest(id=results[0].id, read=client._read(linearizable=False))
-            if (job := (await client._call(lambda stubs: stubs.jobs.GetJob, read)).job).HasField("next_run_time"):
-                result.next_run_time.CopyFrom(job.next_run_time)
-    return result
+    return job_pb2.ScheduleResult(existed=any(one.outcome != apply_pb2.ENSURE_OUTCOME_CREATED for one in results))
 
 
 async def change_each(client: ClientPart, changes: Sequence[Pending]) -> None:
@@ -142,10 +99,10 @@ async def change_each(client: ClientPart, changes: Sequence[Pending]) -> None:
     for one in (one for one in changes if not one.is_final):
         try:
             if isinstance(one.request, apply_pb2.ApplyRequest):
-                one.succeed(await change_by_apply(client, one.request))
+                one.succeed(await _change_by_apply(client, one.request))
             else:
                 sources = [*map(_stored_source, one.request.changes)]
-                one.succeed((await change_schedules(client, one.request, sources, is_stored=True))[0])
+                one.succeed((await change_schedules(client, one.request, sources))[0])
         except RaftschedError as error:
             one.fail(error)
             if error.retryable:

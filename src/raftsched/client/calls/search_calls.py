@@ -177,7 +177,6 @@ class SearchCalls(ClientPart):
             newest_first=newest_first,
             payload_previews=payload_previews,
         )
-        # Send the filter only if it has a condition, because nodes of release 0.1.0 do not support it.
         wanted.ClearField("namespace")
         if wanted.ListFields():
             request.filter.CopyFrom(wanted)

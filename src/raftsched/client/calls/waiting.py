@@ -1,6 +1,6 @@
 """`Client.wait_result`, which reads a job, and then waits for its result with long polls.
 
-Only a success comes with the long poll. After any other end, and on nodes before 0.5.0, plain reads decide.
+Only a success comes with the long poll. After any other end, plain reads decide.
 """
 
 import math

@@ -12,7 +12,7 @@ from raftsched.client.messages.fields import build, member_name, set_time, time_
 from raftsched.client.messages.names import key_fields
 from raftsched.client.messages.results import decoder_of, with_encoding
 from raftsched.client.messages.task_payloads import retry_source_of
-from raftsched.client.transport.delays import create_on_any_release
+from raftsched.client.transport.creates import create_or_repeat
 from raftsched.client.types.values import Node, NodeState, Workflow
 from raftsched.client.types.workflow_values import (
     NodeRun,
@@ -46,7 +46,7 @@ class WorkflowCalls(ClientPart):
             nodes=[_node(number, node, self.namespace) for number, node in enumerate(nodes)],
             request_id=self._request_id(request_id),
         )
-        response = await create_on_any_release(
+        response = await create_or_repeat(
             self,
             partial(self._mutate, lambda stubs: stubs.workflows.CreateWorkflow),
             request,

@@ -5,11 +5,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, TypeVar
 
 from raftsched.client.calls.part import Change, ClientPart, Page
-from raftsched.client.errors import NodeTooOld
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.fields import assign, build
-from raftsched.client.transport import blocking
-from raftsched.client.transport.delays import rest_of_timeout
 from raftsched.client.transport.stubs import Method, Response
 from raftsched.v1 import backfill_pb2, execution_pb2, job_pb2
 
@@ -46,40 +43,14 @@ async def change_job(
     request: Change,
     id_path: str = "id",
 ) -> Response:
-    """Sets the job's id or name in a mutating request, and sends it. `id_path` locates the id field in the request.
-
-    Nodes of 0.1.0, and clusters still at level 1, do not accept names. The client then looks up the id itself.
-    """
+    """Sets the job's id or name in a mutating request, and sends it. `id_path` locates the id field in the request."""
     parent, _, id_field = id_path.rpartition(".")
-    id_message: Any = getattr(request, parent) if parent else request
-    if not isinstance(job, str):
-        assign(id_message, id_field, job, id_path)
-        return await send(request)
-    began_s, name_field = blocking.now_s(), "job_name" if parent else "name"
-    getattr(request, name_field).CopyFrom(build(job_pb2.JobName, namespace=client.namespace, name=job))
-    try:
-        return await send(request)
-    except NodeTooOld:
-        request.ClearField(name_field)
-    async with rest_of_timeout(client, began_s, request.request_id):
-        setattr(id_message, id_field, await id_of(client, job, linearizable=True))
-        return await send(request)
-
-
-def _pages_of_job(
-    client: ClientPart, job: int | str, method: Method[OfJob, Page], request: OfJob, linearizable: bool
-) -> AsyncIterator[Page]:
-    """Yields the pages of a listing for one job. A name is resolved once, so that all pages are about the same job."""
-
-    async def by_name() -> AsyncIterator[Page]:
-        request.job_id = await id_of(client, job, linearizable=linearizable)
-        async for page in ClientRpc(client).pages(method, request, linearizable):
-            yield page
-
     if isinstance(job, str):
-        return by_name()
-    assign(request, "job_id", job)
-    return ClientRpc(client).pages(method, request, linearizable)
+        name = build(job_pb2.JobName, namespace=client.namespace, name=job)
+        getattr(request, "job_name" if parent else "name").CopyFrom(name)
+    else:
+        assign(getattr(request, parent) if parent else request, id_field, job, id_path)
+    return await send(request)
 
 
 def pages_with_predecessors(
@@ -87,8 +58,7 @@ def pages_with_predecessors(
 ) -> AsyncIterator[Page]:
     """Yields the pages of a listing for a job id or a name.
 
-    A name also covers the earlier jobs of that name that `apply` has replaced or pruned. If the node is too old to
-    accept a name, the listing covers only the name's current job.
+    A name also covers the earlier jobs of that name that `apply` has replaced or pruned.
     """
 
     async def by_name() -> AsyncIterator[Page]:
@@ -100,13 +70,10 @@ def pages_with_predecessors(
             named.filter.CopyFrom(build(execution_pb2.ExecutionFilter, namespace=client.namespace, job_name=job))
         else:
             named.job_name.CopyFrom(build(job_pb2.JobName, namespace=client.namespace, name=job))
-        try:
-            async for page in ClientRpc(client).pages(method, named, linearizable):
-                yield page
-        except NodeTooOld:
-            if named.page_token:
-                raise
-            async for page in _pages_of_job(client, job, method, request, linearizable):
-                yield page
+        async for page in ClientRpc(client).pages(method, named, linearizable):
+            yield page
 
-    return by_name() if isinstance(job, str) else _pages_of_job(client, job, method, request, linearizable)
+    if isinstance(job, str):
+        return by_name()
+    assign(request, "job_id", job)
+    return ClientRpc(client).pages(method, request, linearizable)

@@ -5,6 +5,6 @@
   equal, with the help of `differences` and `layout`. Only these four files use Pydantic.
 * `body`: calls the task's function in a worker.
 * `sending`: delivers a task's jobs to the cluster.
-* `schedules`: registers the recurring jobs of tasks with `cron` or `every`. `earlier/` does that for clusters below
-  level 5, and `names` has what the two share.
+* `schedules`: registers the recurring jobs of tasks with `cron` or `every`. `names` has the packages of tasks,
+  and puts their names into errors.
 """

@@ -13,7 +13,6 @@ from raftsched.client.errors import (
     ExecutionFinished,
     JobFinished,
     JobRunning,
-    NodeTooOld,
     Unavailable,
 )
 from raftsched.client.internal.app_rpc import AppRpc
@@ -117,7 +116,7 @@ class OutgoingCancel:
                     logger.warning(_UNREHEARSED, self.cancel.handler, error)
                 if sender.defer_cancel(self):
                     return found
-        except (CannotCallHere, NodeTooOld) as error:
+        except CannotCallHere as error:
             logger.warning(_AT_ONCE, self.cancel.handler, error)
         return AppRpc(self.origin).call(self.cancel.deliver)
 
@@ -133,7 +132,7 @@ class OutgoingCancel:
                     logger.warning(_UNREHEARSED, self.cancel.handler, error)
                 if await sender.adefer_cancel(self):
                     return found
-        except (CannotCallHere, NodeTooOld) as error:
+        except CannotCallHere as error:
             logger.warning(_AT_ONCE, self.cancel.handler, error)
         return await AppRpc(self.origin).acall(self.cancel.deliver)
 

@@ -16,7 +16,7 @@ def package_of(task: str) -> str:
     return module.rpartition(".")[0] or module
 
 
-def with_task_name(error: InvalidField, names: list[str], field: str = "jobs") -> InvalidField:
+def with_task_name(error: InvalidField, names: list[str], field: str) -> InvalidField:
     """Replaces a path such as "jobs[3]" in the error with the name of that task."""
     for index, name in enumerate(names):
         if error.field.startswith(place := f"{field}[{index}]"):

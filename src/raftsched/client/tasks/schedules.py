@@ -1,8 +1,7 @@
 """Declares a worker's tasks to the cluster, which decides which of their schedules are live.
 
 A worker calls SyncSchedules in *rounds*: at its start, and then every few seconds. After the first round it sends its
-tasks only when the node asks for them. state/queries/task_schedules.py has the rules. While the cluster is below level
-5, each round falls back to `earlier/votes.py`.
+tasks only when the node asks for them. state/queries/task_schedules.py has the rules.
 
 A round that the cluster refuses is reported with ReportSchedules, so that the cluster's health shows it.
 
@@ -14,12 +13,11 @@ import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import TYPE_CHECKING
 
-from raftsched.client.errors import InvalidField, NodeTooOld, PermissionDenied, RaftschedError
+from raftsched.client.errors import InvalidField, PermissionDenied, RaftschedError
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages import convert
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import build
-from raftsched.client.tasks.earlier.votes import Voter
 from raftsched.client.tasks.names import NO_TASK_WARNING, package_of, with_task_name
 from raftsched.client.types.access import AccessMode, Role
 from raftsched.client.types.ensured import Ensured
@@ -56,7 +54,6 @@ class Registrar:
         self._tasks, self._application, self._is_unique = tasks, application, is_unique
         self._specs = {name: spec for name, spec in tasks.items() if spec is not None}
         self._packages = {*packages, *map(package_of, tasks)}
-        self._voter = Voter(tasks, application, is_unique=is_unique, packages=packages)
         # Whether the application has schedules to manage, so that a failure to register them is worth an error.
         self.is_needed = is_unique or bool(self._specs)
         self.has_schedules = bool(self._specs)
@@ -75,10 +72,7 @@ class Registrar:
         """Makes every change at once, whatever workers run, and returns the effect on each schedule."""
         if not self.is_needed and not await _may_edit(client):
             return []
-        try:
-            return await self._sync(client, session=0, with_tasks=True)
-        except NodeTooOld:
-            return await self._voter.register(client)
+        return await self._sync(client, session=0, with_tasks=True)
 
     async def run_round(self, client: "Client", session: int) -> list[Ensured]:
         """Runs one round of a worker, and returns the effects on the schedules that it has applied or removed."""
@@ -88,7 +82,7 @@ class Registrar:
             await self._report(client, session, self.refusal)
             raise self.refusal.with_traceback(None)
         try:
-            effects = await self._sync_or_vote(client, session)
+            effects = await self._sync(client, session, with_tasks=self._is_starting)
         except RaftschedError as error:
             if not error.retryable and not self.ends_worker(error):
                 self.refusal = error
@@ -102,18 +96,6 @@ class Registrar:
     def ends_worker(self, error: Exception) -> bool:
         """Whether the error shows an invalid schedule at the worker's start. Later, no error may end the worker."""
         return isinstance(error, InvalidField) and self.is_needed and not self.rounds and self.refusal is None
-
-    async def _sync_or_vote(self, client: "Client", session: int) -> list[Ensured]:
-        try:
-            if self._voter.superseded:
-                # If the level rises during a rollout, declaring would make this older version the newest.
-                return await self._vote(client)
-            return await self._sync(client, session, with_tasks=self._is_starting)
-        except NodeTooOld:
-            return await self._vote(client)
-        except RaftschedError:
-            self._voter.forget_votes()
-            raise
 
     async def _report(self, client: "Client", session: int, refusal: RaftschedError | None) -> bool:
         """Tells the cluster why the schedules are not registered, or with None that they are.
@@ -137,11 +119,6 @@ class Registrar:
             return not error.retryable
         self._reported_session = session if refusal is not None else 0
         return True
-
-    async def _vote(self, client: "Client") -> list[Ensured]:
-        effects = await self._voter.run_round(client)
-        self._is_starting = False
-        return effects
 
     async def _sync(self, client: "Client", session: int, *, with_tasks: bool) -> list[Ensured]:
         request = build(
@@ -225,10 +202,7 @@ async def _may_edit(client: "Client", *, despite_role: bool = False) -> bool:
     A worker whose role does not allow it should not just try, because it would then appear in `Client.refusals`, which
     operators check for misconfigured callers. With `despite_role`, any role will do while roles are not enforced.
     """
-    try:
-        identity = await client.who_am_i()
-    except NodeTooOld:
-        return True
+    identity = await client.who_am_i()
     if despite_role and identity.mode != AccessMode.ENFORCE:
         return True
     grant = identity.grant

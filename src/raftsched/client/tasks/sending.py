@@ -21,7 +21,7 @@ from raftsched.client.messages.fields import counted_from, within
 from raftsched.client.messages.task_payloads import attach_rules, retry_source_of, rules_of
 from raftsched.client.tasks.connection import Connected
 from raftsched.client.transport import request_ids
-from raftsched.client.transport.delays import create_on_any_release, create_with_other_defaults, stored_job
+from raftsched.client.transport.creates import create_or_repeat, create_with_other_defaults, stored_job
 from raftsched.client.transport.repeats import first_id_of_repeat
 from raftsched.client.types.values import JobSpec
 from raftsched.v1 import job_pb2
@@ -61,7 +61,7 @@ class Outgoing:
     async def _create(self, client: ClientPart) -> Sequence[int]:
         if len(self.specs) == 1:
             create = ClientRpc(client).create
-            response = await create_on_any_release(client, create, self._single_request(client))
+            response = await create_or_repeat(client, create, self._single_request(client))
             self.merged = {0} if response.merged else set()
             return [response.job.id]
         # The batches and their request ids are those of `Client.create_many`, which earlier releases used here.
@@ -87,7 +87,7 @@ class Outgoing:
     ) -> Sequence[int]:
         """Registers the jobs of the specs from the position `first` on, and returns their ids."""
         call = partial(ClientRpc(client).mutate, lambda stubs: stubs.jobs.BatchCreateJobs)
-        send = partial(create_on_any_release, client, call)
+        send = partial(create_or_repeat, client, call)
         try:
             response = await send(batch)
         except IdempotencyConflict as conflict:

@@ -1,4 +1,4 @@
-"""The client's transport: addresses, connections, retries, event loop threads, and compatibility with older nodes.
+"""The client's transport: addresses, connections, retries and event loop threads.
 
 Start at `failover.py`, which retries calls on other nodes. It has two kinds of connection pool:
 

@@ -15,7 +15,6 @@ from google.rpc import code_pb2
 from raftsched.client.errors import ClientClosed, DeadlineExceeded, OtherEventLoop, Overloaded, RaftschedError, from_rpc
 from raftsched.client.transport import stand_in
 from raftsched.client.transport.blocking import now_s
-from raftsched.client.transport.compatibility import call_any_release
 from raftsched.client.transport.failover import Node, NodePool, blames_connection
 from raftsched.client.transport.fork_support import start_grpc
 from raftsched.client.transport.grpc_library import grpc
@@ -334,7 +333,7 @@ class ChannelPool(NodePool):
         sent_s = now_s()
         rpc = partial(method(connection.stubs), metadata=(*self.target.metadata(), *headers))
         try:
-            response = await enforce_timeout(call_any_release(rpc, request, timeout_s), timeout_s)
+            response = await enforce_timeout(rpc(request, timeout=timeout_s), timeout_s)
         except RaftschedError as error:
             if connection is self._current.get(node.address):
                 self._note_error(connection, error, sent_s)

@@ -29,6 +29,7 @@ from raftsched.client.transport.pem_files import certificate_problem
 from raftsched.client.transport.send_streams import RETRY_AFTER, StreamSupport, retry_after_s
 from raftsched.client.transport.stubs import Metadata, Method, Request, Response
 from raftsched.client.transport.target import Target
+from raftsched.client.transport.unknown_fields import as_too_old
 
 logger = logging.getLogger("raftsched.client.channels")
 
@@ -288,7 +289,7 @@ class NodePool(ABC):
                 if self.target.token.has_replacement(sent_token, error) and blocking.now_s() < deadline_s:
                     continue
                 if not error.retryable:
-                    raise final_error(error, best_error, mutates=mutates) from None
+                    raise final_error(as_too_old(error, request), best_error, mutates=mutates) from None
                 best_error = more_informative(error, best_error, mutates=mutates)
                 _note_doubt(error, mutates=mutates)
             else:
@@ -347,7 +348,7 @@ class NodePool(ABC):
         except RaftschedError as error:
             if error.retryable and error.status_code != code_pb2.RESOURCE_EXHAUSTED:
                 node.failed(timed_out=error.status_code == code_pb2.DEADLINE_EXCEEDED)
-            raise
+            raise as_too_old(error, request) from error.__cause__
         node.responded()
         return response
 

@@ -1,6 +1,6 @@
 """Makes one attempt at single creates: on a SendJobs stream that stays open, or else with a unary call.
 
-The connections keep the streams (`Channel.exchange`). Nodes before 0.5.0 and some proxies need the unary calls.
+The connections keep the streams (`Channel.exchange`). Some proxies need the unary calls.
 """
 
 import copy

@@ -18,7 +18,6 @@ from google.protobuf.message import DecodeError, Message
 
 from raftsched.client.errors import ClientClosed, DeadlineExceeded, RaftschedError
 from raftsched.client.transport import blocking, stand_in
-from raftsched.client.transport.compatibility import call_any_release
 from raftsched.client.transport.failover import Node, NodePool, blames_connection, current_limit
 from raftsched.client.transport.http2 import Connection
 from raftsched.client.transport.lazy import LoopLocal
@@ -182,7 +181,7 @@ class SocketPool(NodePool):
         is_healthy = False
         try:
             rpc = partial(method(stubs), metadata=(*self.target.metadata(), *headers))
-            response = await call_any_release(rpc, request, timeout_s + reserved_s)
+            response = await rpc(request, timeout=timeout_s + reserved_s)
             is_healthy = True
             return response
         except RaftschedError as error:

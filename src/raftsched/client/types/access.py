@@ -28,7 +28,7 @@ class Grant:
     calls_per_s: int
     streams: int
     create_time: datetime | None
-    # Whether `expire_time` had passed when the grant was listed. Nodes before 0.4.0 always report False.
+    # Whether `expire_time` had passed when the grant was listed.
     expired: bool = False
     # A token that this grant has replaced is valid until then.
     overlap_end_time: datetime | None = None
@@ -50,7 +50,7 @@ class Identity:
     grant: Grant | None
     mode: AccessMode
     calls: tuple[str, ...]
-    # The cluster's level, or 0 from a node before 0.6.0.
+    # The cluster's level.
     level: int = 0
 
 

@@ -37,7 +37,7 @@ class BulkPreview:
     # An opaque value for `create_bulk_action`. CANCEL_EXECUTIONS also cancels runs that are due but have not fired, and
     # so have no execution id yet. This value identifies the jobs of those runs.
     due_jobs: str = ""
-    # The 10 shortest of the different texts that the filter's substrings match. Nodes before 0.6.0 report none.
+    # The 10 shortest of the different texts that the filter's substrings match.
     matches: tuple[BulkMatch, ...] = ()
 
 

@@ -101,7 +101,7 @@ class Port:
 
 @frozen(kw_only=True)
 class NodePorts:
-    """A member's ports. All are None if the member is not connected, or runs a release before 0.4.0."""
+    """A member's ports. All are None if the member is not connected."""
 
     node: int
     client: Port | None
@@ -186,5 +186,5 @@ class ClusterStatus:
     # The members that must still contact this node before it counts towards the quorum, or is elected. A node waits in
     # this way only if it, or a node whose vote it needs, has started on an empty disk.
     waits_for: tuple[int, ...] = ()
-    # None if the node runs a release before 0.4.0, or enforces roles and the caller is not an admin of all namespaces.
+    # None if the node enforces roles and the caller is not an admin of all namespaces.
     protection: Protection | None = None

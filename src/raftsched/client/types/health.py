@@ -78,7 +78,7 @@ class ClusterHealth:
     verdict: Verdict
     summary: str
     problems: tuple[HealthProblem, ...]
-    # None if the node is not serving, or runs a release before 0.5.0.
+    # None if the node is not serving.
     storage: Storage | None = None
 
 

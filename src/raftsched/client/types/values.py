@@ -449,7 +449,6 @@ class Upstream:
     job_id: int
     # The id of the upstream's execution; 0 if the upstream never ran or has not finished.
     execution_id: int
-    # Nodes of release 0.1.0 leave this UNSPECIFIED.
     state: UpstreamState = field(default=UpstreamState.UNSPECIFIED, compare=False)
     # In the state FAILED: the dead letter's error and its class, unless the dead letter has been removed.
     error: str = field(default="", compare=False)

@@ -227,17 +227,14 @@ async def test_initial_tokens_are_created_once_in_a_clusters_life(tmp_path: Path
                 await second.who_am_i()
 
 
-async def test_level_3_replaces_every_token_but_the_callers_own(
+async def test_a_replacement_that_the_level_refuses_keeps_the_token(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("raftsched.api.calls.level_wait._TIMEOUT_S", 0)
     async with enforcing(tmp_path, levels.LEVEL_3) as teams:
         old = await teams.token(Role.VIEWER)
-        assert "your own grant" in (await run(teams, "token create root --role admin --replace")).output
-        assert "NODE_TOO_OLD" in (await run(teams, "token create t1 --role editor --replace --overlap 1h")).output
+        assert "NODE_TOO_OLD" in (await run(teams, "token create t1 --role editor --replace")).output
         assert await role_of(teams, old) == Role.VIEWER
-        new = (await run(teams, "token create t1 --role editor --replace")).stdout.strip()
-        assert [await role_of(teams, token) for token in (old, new)] == [None, Role.EDITOR]
 
 
 async def test_a_replaced_token_keeps_its_old_role_until_the_overlap_ends(tmp_path: Path) -> None:

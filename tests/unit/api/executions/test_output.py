@@ -11,7 +11,7 @@ import pytest
 
 from raftsched.api.output import reading, relay, watches
 from raftsched.client import Client, InvalidField, OutputPart
-from raftsched.client.errors import NodeTooOld, from_rpc
+from raftsched.client.errors import from_rpc
 from raftsched.dispatch.output_channel import IN_FLIGHT, OutputChannel
 from raftsched.dispatch.worker_hub import ConnectedStream, WorkerHub
 from raftsched.internal.v1.command_pb2 import CloseSession, Command, KeepNotes, RetryNow
@@ -188,15 +188,3 @@ async def test_bad_requests_are_refused(run: Run) -> None:
     assert await refusal(run.api.executions.GetOutput(GetOutputRequest(execution_id=2))) == "EXECUTION_NOT_FOUND"
     with pytest.raises(InvalidField, match="attempt_token"):
         await run.parts(attempt_token=run.token + 1)
-
-
-async def test_the_client_falls_back_to_stored_tails(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def lacks_the_call(*_arguments: Any) -> None:
-        raise NodeTooOld("no such call")
-
-    monkeypatch.setattr(run.client, "_poll_output", lacks_the_call)
-    parts = run.client.output(1, follow=True)
-    assert "needs raftsched 0.6.0" in (await anext(parts)).remark
-    run.note("UNSPECIFIED", "tail")
-    run.succeed()
-    assert [part.text async for part in parts] == ["tail"]

@@ -1,4 +1,4 @@
-"""Checks that an update keeps the subfields that it does not name. Works against nodes of any release."""
+"""Checks that an update keeps the subfields that it does not name."""
 
 import asyncio
 from dataclasses import replace

@@ -1,6 +1,7 @@
 """ChangeSchedules on one node: refusals, repeats, races, and the requests of release 0.6.0."""
 
 import asyncio
+from datetime import UTC, datetime
 from functools import reduce
 from pathlib import Path
 from typing import Any
@@ -241,24 +242,20 @@ async def test_the_schedules_and_requests_of_0_6_carry_over(tmp_path: Path) -> N
         assert await stored(api) == {"c": b"", "e": b""}
 
 
-async def test_below_level_7_the_sdk_makes_the_calls_of_0_6(tmp_path: Path) -> None:
+async def test_below_level_7_every_change_is_refused(tmp_path: Path) -> None:
     async with running_api(tmp_path, level=levels.LEVEL_6) as api:
         task = Worker([api.address]).task(name="h")(lambda: None)
         first = task.using(request_id="first").recurring("a", cron="@hourly")
-        next_run = await first.aschedule()
-        assert next_run
-        assert [one.next_run_time async for one in task.aschedules()] == [next_run]
-        zoned = task.recurring("b", every=86_400, time_zone="UTC", start=next_run)
-        for needs_level in (task.apause("a"), task.recurring("b", run_at=next_run).aschedule(), zoned.aschedule()):
+        zoned = task.recurring("b", every=86_400, time_zone="UTC", start=datetime(2080, 1, 1, tzinfo=UTC))
+        for needs_level in (first.aschedule(), task.apause("a"), task.aunschedule("a"), zoned.aschedule()):
             with pytest.raises(NodeTooOld, match="hold = true"):
                 await needs_level
         async with refused() as error:
             await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=zoned.prepare().change.save))
         assert error.reason == "NODE_TOO_OLD"
-        assert [await task.aunschedule("a") for _ in range(2)] == [True, False]
         raise_level(api)
         await first.aschedule()
-        assert await stored(api) == {}
+        assert [*await stored(api)] == ["a"]
 
 
 async def test_a_batch_takes_the_same_saves_for_changes_as_single_calls_do(api: Api) -> None:

@@ -60,7 +60,7 @@ def test_each_nodes_alarms_are_shown_and_cluster_alarms_only_once(address: str) 
 
 def test_nodes_of_an_earlier_release_give_no_verdict(address: str) -> None:
     result = CliRunner().invoke(main, ["cluster", "status", "--node", address])
-    assert (result.exit_code, "UNKNOWN: Only nodes of release 0.3.0" in result.stdout) == (0, True)
+    assert (result.exit_code, "gave no verdict" in result.stdout) == (0, True)
     assert "2 unknown unknown unknown" in " ".join(result.stdout.split())
 
 

@@ -295,7 +295,7 @@ def test_a_host_without_a_worker_gets_a_warning_or_a_refusal(site: Site, monkeyp
 
     monkeypatch.setattr(SyncClient, "hosts", refuse)
     assert problem not in notes(site.load("@daily a"))
-    assert "0.7.0" in site.cli.failure(*required)[1]["message"]
+    assert site.cli.failure(*required)[1]["reason"] == "NODE_TOO_OLD"
 
 
 def test_a_move_keeps_the_jobs_and_removes_their_doubles(site: Site) -> None:

@@ -63,8 +63,6 @@ class Running:
     code: Code
     registrar: Registrar
     session: int
-    # Whether the worker only votes, like one of 0.4.0.
-    votes: bool
 
 
 class Fleet:
@@ -85,8 +83,8 @@ class Fleet:
         self.core.apply(Command(name_handlers={"session": session, "handlers": ["plain", *code]}))
         return session
 
-    async def start(self, code: Code, application: str = "shop", *, votes: bool = False, **settings: Any) -> Running:
-        worker = Running(code, registrar(code, application, **settings), self.open_session(code), votes)
+    async def start(self, code: Code, application: str = "shop", **settings: Any) -> Running:
+        worker = Running(code, registrar(code, application, **settings), self.open_session(code))
         await self.run_round(worker)
         self.workers.append(worker)
         return worker
@@ -98,10 +96,7 @@ class Fleet:
 
     async def run_round(self, worker: Running) -> None:
         self.core.machine.commit()
-        if worker.votes:
-            await worker.registrar._vote(self.client)
-        else:
-            await worker.registrar.run_round(self.client, worker.session)
+        await worker.registrar.run_round(self.client, worker.session)
 
     async def wait(self, seconds: int = GRACE_S) -> None:
         """Lets time pass. Every five seconds the due jobs run, and then each worker has a round."""
@@ -246,7 +241,6 @@ async def test_a_canary_changes_schedules_at_once_and_until_it_dies(fleet: Fleet
         (CatchUpPolicy.ALL, "the same", [20, 40, 60]),
         (CatchUpPolicy.NONE, "the same", [60]),
         (CatchUpPolicy.LATEST, "rescheduled", [40, 55]),
-        (CatchUpPolicy.LATEST, "voting", [40, 60]),
         (CatchUpPolicy.LATEST, "undeclared", [40, 60]),
     ],
 )
@@ -263,7 +257,7 @@ async def test_a_schedule_catches_up_after_an_outage_of_its_workers(
         fleet.open_session({"bill": 1})
     else:
         settings |= {"cron": "55 * * * * *"} if returns_as == "rescheduled" else {}
-        await fleet.start({"bill": 1}, votes=returns_as == "voting", **settings)
+        await fleet.start({"bill": 1}, **settings)
     await fleet.wait(15)
     assert ((await fleet.client.get("bill")).id, [second for _, second in fleet.ran]) == (job.id, ran)
     assert sum([one.count async for one in fleet.client.skipped(job.id)]) == 3 - len(ran)
@@ -322,8 +316,8 @@ async def test_celerys_cleanup_is_cancelled_with_its_waiting_tick_after_its_last
 ) -> None:
     names = Names("shop", Options(()))
     code: Code = {(name := names.schedule(CLEANUP)): 1}
-    old = Running(code, registrar(code, names.application, every=3_600), fleet.open_session(code), votes=False)
-    new = Running({}, EntryRegistrar(names, {}, names.application), fleet.open_session({}), votes=False)
+    old = Running(code, registrar(code, names.application, every=3_600), fleet.open_session(code))
+    new = Running({}, EntryRegistrar(names, {}, names.application), fleet.open_session({}))
     fleet.workers += [old, new][::order]
     await fleet.wait(40)
     assert [one.action async for one in fleet.client.audit()] == ["job.create"]
@@ -338,7 +332,7 @@ async def test_celerys_cleanup_is_cancelled_with_its_waiting_tick_after_its_last
     await fleet.wait(20)
     assert fleet.core.submitted == writes
 
-    fleet.workers.append(Running(code, old.registrar, fleet.open_session(code), votes=False))
+    fleet.workers.append(Running(code, old.registrar, fleet.open_session(code)))
     await fleet.wait(EVERY_S)
     assert (await fleet.client.get(name)).state is JobState.SCHEDULED
 
@@ -364,27 +358,6 @@ async def test_a_worker_that_arrives_during_a_removal_keeps_its_schedule(
     await fleet.wait()
     assert len(fleet.workers) == 2
     assert [one.action async for one in fleet.client.audit()] == ["job.create"]
-
-
-@pytest.mark.suite("long")
-@pytest.mark.parametrize("application", ["shop", DERIVED])
-async def test_voting_workers_beside_declaring_ones_flip_nothing(fleet: Fleet, application: str) -> None:
-    code: Code = {"shop.a": 1, "shop.b": 1, "shop.c": None}
-    await fleet.start(code, application, votes=True)
-    new = await fleet.start({"shop.a": 2, "shop.b": None, "shop.c": 1}, application)
-    # The voter's start makes two applies that change nothing, and their answers are recorded.
-    writes = fleet.core.submitted + 2
-    await fleet.start(code, application, votes=True)
-    await fleet.wait(40)
-    assert (await fleet.stored(), fleet.core.submitted) == ({"shop.a": 2, "shop.b": 1, "shop.c": 1}, writes)
-    fleet.stop(new)
-    await fleet.wait(30)
-    assert await fleet.stored() == {"shop.a": 1, "shop.b": 1}
-    fleet.stop(*fleet.workers)
-    await fleet.start(new.code, application)
-    await fleet.wait()
-    assert await fleet.stored() == {"shop.a": 2, "shop.c": 1}
-    assert [at for name, at in fleet.ran if name == "shop.a"] == [*range(EVERY_S, fleet.now_s + 1, EVERY_S)]
 
 
 async def test_a_pause_outlasts_a_rollback_and_a_cancel(fleet: Fleet) -> None:
@@ -427,19 +400,6 @@ async def test_an_update_by_hand_lasts_until_a_worker_starts(fleet: Fleet) -> No
     assert await fleet.stored() == {"a": 1}
 
 
-@pytest.mark.parametrize("settings", [{}, {"cron": "0 3 * * *", "labels": {"a": "1", "ab": "2"}}])
-async def test_an_update_by_hand_outlasts_the_rise_of_the_level(fleet: Fleet, settings: dict[str, Any]) -> None:
-    worker = await fleet.start({"a": 1, "b": 1}, votes=True, **settings)
-    await fleet.client.update("a", priority=7)
-    worker.votes = False
-    await fleet.wait()
-    assert await fleet.stored() == {"a": 7, "b": 1}
-    assert (await fleet.client.get("b")).labels == settings.get("labels", {})
-    await fleet.start({"a": 1, "b": 1}, **settings)
-    job = await fleet.client.get("a")
-    assert (job.priority, job.labels) == (1, settings.get("labels", {}))
-
-
 async def test_a_schedule_that_has_reached_its_end_does_not_start_again(fleet: Fleet) -> None:
     await fleet.start({"a": 1}, every=EVERY_S, max_runs=1)
     await fleet.wait()
@@ -475,21 +435,6 @@ async def test_a_rollback_continues_a_schedule_that_the_newer_version_has_ended(
     fleet.stop(await fleet.start({"a": 1}, every=EVERY_S, end=early))
     await fleet.wait(40)
     assert [second for _, second in fleet.ran] == [5, 20, 25]
-
-
-@pytest.mark.parametrize("order", [1, -1])
-async def test_a_level_that_rises_during_a_rollout_keeps_the_newer_schedule(fleet: Fleet, order: int) -> None:
-    await fleet.start({"a": 1}, votes=True)
-    new = await fleet.start({"a": 2}, votes=True)
-    await fleet.wait()
-    for worker in fleet.workers[::order] * 6:
-        worker.votes = False
-        await fleet.run_round(worker)
-        assert await fleet.stored() == {"a": 2}
-    fleet.stop(new)
-    await fleet.wait(30)
-    job = await fleet.client.get("a")
-    assert (job.priority, job.labels) == (1, {})
 
 
 @pytest.mark.parametrize(

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.client import CannotCallHere, Client, DeadlineExceeded, NodeTooOld, SyncClient
-from raftsched.client.transport.delays import create_on_any_release
+from raftsched.client import CannotCallHere, Client, DeadlineExceeded, SyncClient
 from raftsched.v1 import job_pb2
 from tests.unit.client.programs import program
 from tests.unit.client.scripted_jobs import JobsNode, hang
@@ -195,17 +194,3 @@ async def test_a_blocked_thread_fails_a_call_at_its_own_timeout_even_if_the_clie
             with pytest.raises(DeadlineExceeded, match="thread is stuck"):
                 await asyncio.to_thread(client.wait_result, 1, timeout=EXPIRING_S)
             release.set()
-
-
-async def test_a_second_request_for_an_older_node_gets_no_second_timeout() -> None:
-    async def send(request: job_pb2.CreateJobRequest) -> None:
-        if request.job.HasField("delay"):
-            raise NodeTooOld(field="job.delay")
-        await asyncio.sleep(30)
-
-    request = job_pb2.CreateJobRequest(request_id="r")
-    request.job.delay.FromSeconds(5)
-    async with JobsNode() as node, Client([node.address], timeout_s=EXPIRING_S) as client:
-        with pytest.raises(DeadlineExceeded) as raised:
-            await create_on_any_release(client, send, request)
-    assert raised.value.request_id == "r"
