@@ -1,15 +1,15 @@
 package raftsched
 
 import (
+	"bytes"
 	"cmp"
-	"encoding/binary"
 	"log/slog"
 	"os"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
-	"unicode/utf16"
+	"unicode/utf8"
 )
 
 // tokenSource supplies the token from the configuration or the environment, and reloads RAFTSCHED_TOKEN_FILE.
@@ -89,7 +89,11 @@ func readToken(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	words := tokenWords(decodeText(content))
+	// UTF-16 without a byte order mark is often valid UTF-8, with a NUL beside each letter.
+	if !utf8.Valid(content) || bytes.IndexByte(content, 0) >= 0 {
+		return "", invalid("RAFTSCHED_TOKEN_FILE", "%s is not UTF-8 text; save as UTF-8", path)
+	}
+	words := tokenWords(strings.ReplaceAll(string(content), "\ufeff", ""))
 	if len(words) == 0 {
 		return "", invalid("RAFTSCHED_TOKEN_FILE", "names a file that is empty; it must hold one token")
 	}
@@ -116,25 +120,6 @@ func tokenWords(text string) []string {
 		return marked
 	}
 	return plain
-}
-
-// decodeText decodes UTF-8, or UTF-16 with a byte order mark, and drops byte order marks.
-func decodeText(content []byte) string {
-	text := string(content)
-	var order binary.ByteOrder
-	if strings.HasPrefix(text, "\xff\xfe") {
-		order = binary.LittleEndian
-	} else if strings.HasPrefix(text, "\xfe\xff") {
-		order = binary.BigEndian
-	}
-	if order != nil && len(content)%2 == 0 {
-		units := make([]uint16, len(content)/2)
-		for i := range units {
-			units[i] = order.Uint16(content[2*i:])
-		}
-		text = string(utf16.Decode(units))
-	}
-	return strings.ReplaceAll(text, "\ufeff", "")
 }
 
 func isToken(text string) bool {

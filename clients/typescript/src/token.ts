@@ -1,5 +1,6 @@
 /** Supplies the token from the options or the environment, and reloads RAFTSCHED_TOKEN_FILE. */
 
+import { isUtf8 } from "node:buffer";
 import { readFileSync } from "node:fs";
 import { invalid } from "./errors.js";
 import { registerToken } from "./masking.js";
@@ -73,7 +74,11 @@ export function readNamedFile(variable: string, path: string): Buffer {
 }
 
 function readToken(path: string): string {
-  const [token, ...more] = tokenWords(decodeText(readNamedFile(FILE_VARIABLE, path)));
+  const content = readNamedFile(FILE_VARIABLE, path);
+  // UTF-16 without a byte order mark is often valid UTF-8, with a NUL beside each letter.
+  if (!isUtf8(content) || content.includes(0)) throw invalid(FILE_VARIABLE, `${path} is not UTF-8 text; save as UTF-8`);
+  // A byte order mark stays in the text, where `\s` matches it.
+  const [token, ...more] = tokenWords(content.toString());
   if (!token || more.length || !TOKEN.test(token)) {
     const found = token ? "" : ", but the file is empty or has only comments";
     throw invalid(FILE_VARIABLE, `must name a file that holds one token and nothing else${found}`);
@@ -89,11 +94,4 @@ function readToken(path: string): string {
 function tokenWords(text: string): string[] {
   const wordsWithout = (comments: RegExp) => text.replace(comments, "").match(/\S+/g);
   return wordsWithout(/^\s*#.*$/gm) ?? wordsWithout(/^\s*#([ \t].*)?$/gm) ?? [];
-}
-
-/** Decodes UTF-8, or UTF-16 with a byte order mark. The mark stays in the text, where `\s` matches it. */
-function decodeText(content: Buffer): string {
-  const mark = content.length % 2 === 0 ? content.toString("hex", 0, 2) : "";
-  if (mark === "feff") return Buffer.from(content).swap16().toString("utf16le");
-  return content.toString(mark === "fffe" ? "utf16le" : "utf8");
 }
