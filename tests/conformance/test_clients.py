@@ -90,23 +90,23 @@ async def test_a_timed_out_write_reports_whether_it_may_have_arrived(sdk: list[s
 
 @rule("C10")
 @pytest.mark.parametrize(
-    ("text", "encoding", "token"),
+    ("text", "token"),
     [
-        ("# for the shop\nsecret\n", "utf-8", "secret"),
-        ("\ufeff#shop\r\nsecret\r\n", "utf-16-le", "secret"),
-        ("\ufeff# for the shop\n#secret", "utf-16-be", "#secret"),
+        ("# for the shop\nsecret\n", "secret"),
+        ("\ufeff#shop\r\nsecret\r\n", "secret"),
+        ("\ufeff# for the shop\n#secret", "#secret"),
     ],
-    ids=["plain", "powershell", "token like a comment"],
+    ids=["plain", "notepad", "token like a comment"],
 )
 async def test_the_token_and_the_caller_come_from_the_environment(
-    sdk: list[str], tmp_path: Path, text: str, encoding: str, token: str
+    sdk: list[str], tmp_path: Path, text: str, token: str
 ) -> None:
     seen = []
 
     async def note(context: Any) -> None:
         seen.append(dict(context.invocation_metadata()))
 
-    (tmp_path / "token").write_bytes(text.encode(encoding))
+    (tmp_path / "token").write_bytes(text.encode())
     async with JobsNode() as node:
         node.script.append(note)
         variables = {"RAFTSCHED_TOKEN_FILE": str(tmp_path / "token"), "RAFTSCHED_CALLER": "Zoë"}
@@ -114,6 +114,17 @@ async def test_the_token_and_the_caller_come_from_the_environment(
             [*sdk, *CREATE_WITH_LONG_TIMEOUT], [node.address], http_proxy=f"http://{unused_address()}", **variables
         )
     assert (seen[0]["authorization"], seen[0]["raftsched-caller"]) == (f"Bearer {token}", "Zo%C3%AB")
+
+
+@rule("C10")
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "cp1252"])
+async def test_a_token_file_must_be_utf_8(sdk: list[str], tmp_path: Path, encoding: str) -> None:
+    (file := tmp_path / "token").write_bytes(("# für\nsecret" if encoding == "cp1252" else "secret").encode(encoding))
+    variables = {"RAFTSCHED_TOKEN_FILE": str(file)}
+    async with running([*sdk, *CREATE_WITH_LONG_TIMEOUT], [unused_address()], **variables) as program:
+        assert await program.exit_code() == 1
+        assert program.lines == ["error INVALID_FIELD RAFTSCHED_TOKEN_FILE"]
+        assert f"{file} is not UTF-8 text; save as UTF-8" in program.log()
 
 
 @rule("C11")

@@ -106,11 +106,11 @@ def _blocks(content: bytes, kind: str) -> list[bytes]:
 
     As in OpenSSL, a block begins at the start of a line. So a CA that was commented out stays untrusted.
     """
-    # Removing the zero bytes turns UTF-16 into ASCII. Byte order marks are removed everywhere, because concatenated
-    # files may each have one.
-    text = content.replace(b"\0", b"")
-    for mark in (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE):
-        text = text.replace(mark, b"")
+    if b"\0" in content and not content.startswith(_DER_STARTS):
+        # Also if other blocks are readable: a CA that was appended in UTF-16 would silently be missing.
+        raise ValueError("it is not UTF-8 text; save as UTF-8")
+    # Byte order marks are removed everywhere, because concatenated files may each have one.
+    text = content.replace(codecs.BOM_UTF8, b"")
     lines = iter(text.replace(b"----------BEGIN", b"-----\n-----BEGIN").splitlines())
     found: list[tuple[str, bytes]] = []
     for line in lines:

@@ -7,7 +7,7 @@ channel is validated, and again for every delivery. Error messages never quote t
 import base64
 import re
 
-from raftsched.common.saved_text import decode_text
+from raftsched.common.saved_text import NotUtf8, decode_text
 from raftsched.model.errors import InvalidField
 from raftsched.node.alerts.settings import AlertSettings
 from raftsched.v1.alert_pb2 import AlertChannel
@@ -55,6 +55,8 @@ def _read(name: str, settings: AlertSettings) -> str:
             return decode_text(file.read(_FILE_MAX_BYTES)).strip()
     except OSError as error:
         raise _wrong_file(f"names a file that this node cannot read: {error.strerror}") from None
+    except NotUtf8:
+        raise _wrong_file("names a file that is not UTF-8 text; save as UTF-8") from None
 
 
 def _key_in(secret: str) -> bytes | None:

@@ -13,7 +13,7 @@ from operator import getitem
 from pathlib import Path
 from typing import Any
 
-from raftsched.cli.apply.documents import TOML, Document, read_documents
+from raftsched.cli.apply.documents import Document, Format, read_documents
 from raftsched.cli.apply.file_schema import FILE
 from raftsched.cli.apply.hosts import JobOnHosts
 from raftsched.cli.apply.outline import KeyPath, ParseError, path_of
@@ -75,7 +75,7 @@ class Manifest:
                 try:
                     self._add(document)
                 except InvalidValue as error:
-                    is_split = error.is_nested_name and document.format is TOML
+                    is_split = error.is_nested_name and document.format is Format.TOML
                     message = "unknown key; a name with a dot needs quotes in TOML" if is_split else str(error)
                     failure = Failure(message, exit_code=USAGE, reason="INVALID_FIELD")
                     raise _with_location(failure, document, error.key_path) from None

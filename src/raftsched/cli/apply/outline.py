@@ -1,13 +1,12 @@
 """Works with a file's outline: the key path and line number of each value, without the values themselves.
 
-The JSON, TOML and YAML readers of `apply` each stream an outline, which takes constant memory even for a huge file. The
-outline is used before parsing to enforce size limits, and after an error to find the line of a key.
+The outline serves to enforce size limits, and after an error to find the line of a key. Only YAML's has line numbers.
 """
 
-import codecs
 import json
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from typing import Any
 
 # The keys and list indexes that lead from a document's root to a value, such as ("jobs", "nightly", "exclude", 2).
 KeyPath = tuple[str | int, ...]
@@ -20,9 +19,6 @@ MAX_DEPTH = 64
 # payload of 256 KiB that is a list of 131,072 one-digit numbers. A longer list must be given as text.
 MAX_ENTRIES = 200_000
 MAX_VALUES = 2_500_000
-# Files below this size are decoded without a prior check: they need little memory even at four bytes per character.
-_LARGE_BYTES = 8 << 20
-_TO_ASCII = bytes(range(128)) + b"x" * 128
 
 
 class ParseError(ValueError):
@@ -37,21 +33,28 @@ class LimitExceeded(ParseError):
     """A file has too many values, or nests them too deeply."""
 
 
-def check_undecoded(content: bytes, check: Callable[[str], object]) -> None:
-    """Checks the limits of a large file before it is decoded, by calling `check`, which may raise LimitExceeded.
+def too_deep(max_depth: int = MAX_DEPTH, line: int = 0) -> LimitExceeded:
+    return LimitExceeded(f"values are nested more than {max_depth} deep, the limit", line)
 
-    Decoding is costly: a single emoji makes Python store the whole string at four bytes per character. So `check` gets
-    an ASCII copy with the same structure, in which each non-ASCII byte is replaced by a letter.
-    """
-    if len(content) < _LARGE_BYTES or content.isascii() or b"\0" in content:
-        return
-    try:
-        check(content.removeprefix(codecs.BOM_UTF8).translate(_TO_ASCII).decode("ascii"))
-    except LimitExceeded:
-        raise
-    except ParseError:
-        # Syntax errors are reported later, from the real text, so that their messages are accurate.
-        return
+
+def outline_of(document: Any) -> Outline:
+    """Yields the outline of parsed dicts and lists, with 0 for each line."""
+    key_path: list[str | int] = []
+    yield key_path, 0
+    open_entries = [_entries(document)]
+    while open_entries:
+        for key, value in open_entries[-1]:
+            key_path[len(open_entries) - 1 :] = [key]
+            yield key_path, 0
+            if isinstance(value, dict | list):
+                open_entries.append(_entries(value))
+                break
+        else:
+            open_entries.pop()
+
+
+def _entries(value: Any) -> Iterator[tuple[str | int, Any]]:
+    return iter(value.items()) if isinstance(value, dict) else enumerate(value if isinstance(value, list) else ())
 
 
 def refuse_fence(text: str) -> None:
@@ -66,7 +69,7 @@ def check_bounds(outline: Outline, max_depth: int = MAX_DEPTH) -> None:
     for number, (key_path, line) in enumerate(outline):
         depth = len(key_path)
         if depth > max_depth:
-            raise LimitExceeded(f"values are nested more than {max_depth} deep, the limit", line)
+            raise too_deep(max_depth, line)
         entries[depth] += 1
         entries[depth + 1] = 0
         if entries[depth] > MAX_ENTRIES:
@@ -88,14 +91,6 @@ def line_of(outline: Outline, document: int, wanted: KeyPath) -> int:
         if document < -1 or depth == len(wanted):
             break
     return found
-
-
-def with_lines(tokens: re.Pattern[str], text: str) -> Iterator[tuple[re.Match[str], int]]:
-    """Yields each match of `tokens`, with the number of the line on which it starts."""
-    line, position = 1, 0
-    for token in tokens.finditer(text):
-        line += text.count("\n", position, position := token.start())
-        yield token, line
 
 
 def path_of(key_path: KeyPath) -> str:

@@ -11,7 +11,7 @@ from typing import Any
 
 import yaml
 
-from raftsched.cli.apply.outline import MAX_DEPTH, KeyPath, LimitExceeded, Outline, ParseError, path_of
+from raftsched.cli.apply.outline import KeyPath, Outline, ParseError, check_bounds, path_of, too_deep
 from raftsched.cli.apply.raw_values import MissingValue, SharedMapping, Unquoted, false_comment
 from raftsched.cli.parsing.input_warnings import warn
 
@@ -36,6 +36,14 @@ _COMPLETE = re.compile(r"[\d.]+[a-z]*|true|false|null", re.IGNORECASE)
 _LINE_WITHOUT_SPACE = re.compile(rf"\n *+({_KEY_WITHOUT_SPACE})")
 _ITEM_WITHOUT_SPACE = re.compile(r"\n *+(-[^\s\d.-])")
 _FOREIGN_COMMENT = re.compile(r"\s(?://|/\*)\s")
+# JSON is nearly a subset of YAML. The next three patterns find the JSON that YAML would silently misread.
+# A comment, as in `14 // two weeks`, would become part of a key or a value.
+_JSON_COMMENT = re.compile(r"(?:\s|^(?:[-+\d.eE]*+|true|false|null))/[/*]")
+# YAML takes these characters for line breaks, which it folds into a space, or strips of the spaces around them.
+_UNICODE_BREAK = re.compile("[\x85\u2028\u2029]")
+# libyaml refuses the escapes of a surrogate pair, and PyYAML's own parser reads them as two invalid characters.
+_SURROGATE = re.compile("[\ud800-\udfff]")
+_NO_PAIRS = r"YAML has no surrogate pairs such as \ud83c\udf89; write the character itself, or \U0001F389"
 
 
 def _events(text: str) -> Iterator[Any]:
@@ -44,7 +52,9 @@ def _events(text: str) -> Iterator[Any]:
     except yaml.MarkedYAMLError as error:
         line = error.problem_mark.line + 1 if error.problem_mark else 0
         if "nesting depth" in str(error.problem):
-            raise LimitExceeded(f"values are nested more than {MAX_DEPTH} deep, the limit", line) from None
+            raise too_deep(line=line) from None
+        if "invalid Unicode character escape" in str(error.problem):
+            raise ParseError(_NO_PAIRS, line) from None
         raise ParseError(f"not YAML: {error.problem}{_syntax_hint(text, line)}", line) from None
     except yaml.YAMLError as error:
         raise ParseError(f"not YAML: {' '.join(str(error).split())}") from None
@@ -88,11 +98,14 @@ def outline(text: str) -> Outline:
 
 def documents(text: str) -> Iterator[Any]:
     """Yields the content of each document, or None for an empty one. Raises ParseError."""
+    check_bounds(outline(text))
     builder = _Builder(text)
     for event in builder.events:
         if isinstance(event, yaml.DocumentStartEvent):
             builder.anchors.clear()
-            content = builder.value(next(builder.events), (), event)
+            root = next(builder.events)
+            builder.is_in_braces = bool(getattr(root, "flow_style", False))
+            content = builder.value(root, (), event)
             yield None if isinstance(content, MissingValue) else content
 
 
@@ -104,6 +117,8 @@ class _Builder:
         # Maps each anchor of the current document to its value, and to the amount that each alias of it adds to
         # `_weight`.
         self.anchors: dict[str, tuple[Any, int]] = {}
+        # Whether the whole current document is in braces, as JSON is.
+        self.is_in_braces = False
         self._text = text
         self._anchors_seen = 0
         # The number of values so far, with aliases expanded. It is limited to stop a "billion laughs" file.
@@ -127,6 +142,7 @@ class _Builder:
         if event.tag not in (None, "tag:yaml.org,2002:str"):
             raise ParseError(f"the tag {event.tag} is not supported; remove it, or put the value in quotes", line)
         if isinstance(event, yaml.ScalarEvent):
+            self._refuse_misread_json(event, line)
             value = event.value if event.style or event.tag else self._unquoted(event, key_path, before)
             # A long string counts as one more value for every 32 characters.
             self._weight += len(event.value) // 32
@@ -142,6 +158,16 @@ class _Builder:
             self.anchors[event.anchor] = aliased, self._weight - weight_before
             self._anchors_seen += 1
         return value
+
+    def _refuse_misread_json(self, event: Any, line: int) -> None:
+        if event.style == '"':
+            if _SURROGATE.search(event.value):
+                raise ParseError(_NO_PAIRS, line)
+            if found := _UNICODE_BREAK.search(self._text, event.start_mark.index, event.end_mark.index):
+                code = f"{ord(found[0]):04X}"
+                raise ParseError(f"YAML takes the character U+{code} for a line break; write it as \\u{code}", line)
+        elif self.is_in_braces and not event.style and _JSON_COMMENT.search(event.value):
+            raise ParseError(f"{event.value[:60]!r} is not a YAML comment; begin one with #, or quote the text", line)
 
     def _children(self) -> Iterator[Any]:
         while not isinstance(event := next(self.events), yaml.CollectionEndEvent):

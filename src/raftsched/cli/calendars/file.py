@@ -13,7 +13,7 @@ from raftsched.cli.calendars.text import TextOptions, read_text
 from raftsched.cli.option_groups import option_group
 from raftsched.cli.parsing.dates import DATE_ORDERS
 from raftsched.cli.parsing.input_warnings import warn
-from raftsched.cli.parsing.text_files import read_file, with_unix_line_ends, without_undecoded
+from raftsched.cli.parsing.text_files import read_file, with_unix_line_ends
 from raftsched.cli.parsing.values import Keyword, click_type
 from raftsched.common.saved_text import decode_text
 
@@ -24,8 +24,11 @@ _KINDS = "a calendar file is iCalendar (.ics), CSV, or text with one day a line 
 _OTHER_FORMATS = (
     (re.compile(r'\s*(?:\{|\[\s*["{\[\]])'), "JSON", "extract the days first, for example with jq -r '.[].date'"),
     (re.compile(r"\s*<"), "HTML or XML", "download or export the calendar itself"),
-    (re.compile(r"PK\x03\x04|%PDF|[^\0]*\0"), "not text", "save a spreadsheet as CSV first"),
 )
+# The first bytes of .xlsx and .ods, .xls, and PDF files.
+_BINARY_STARTS = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"%PDF")
+# iCalendar folds long lines by bytes, so a fold may split a character (RFC 5545, 3.1).
+_FOLD_IN_CHARACTER = re.compile(rb"(?<=[\x80-\xff])[\r\n]++[ \t](?=[\x80-\xbf])")
 
 # Each option's value goes into the TextOptions field of the same name.
 text_options = option_group(
@@ -68,7 +71,9 @@ def read_calendar(file: Path, options: TextOptions) -> CalendarContent:
 
 def parse_calendar(content: bytes, options: TextOptions) -> CalendarContent:
     """Reads the content of a calendar file. Raises ValueError, naming the line or the event."""
-    text = with_unix_line_ends(decode_text(content))
+    if content.startswith(_BINARY_STARTS):
+        raise ValueError(f"the file is not text, but {_KINDS}; save a spreadsheet as CSV first")
+    text = with_unix_line_ends(decode_text(_FOLD_IN_CHARACTER.sub(b"", content)))
     if not text or text.isspace():
         # An empty file usually means that the program which should have written it failed.
         raise ValueError("the file is empty; to make a calendar without days, give a file that holds only a comment")
@@ -82,6 +87,4 @@ def parse_calendar(content: bytes, options: TextOptions) -> CalendarContent:
     for pattern, name, advice in _OTHER_FORMATS:
         if pattern.match(text):
             raise ValueError(f"the file is {name}, but {_KINDS}; {advice}")
-    # Dates are ASCII apart from dashes and spaces, so guessing a legacy encoding wrongly garbles only holiday names.
-    text = without_undecoded(text)
     return read_text(text, options)

@@ -15,7 +15,6 @@ import icalendar
 from raftsched.cli.calendars.content import CalendarContent
 from raftsched.cli.calendars.ics_filter import EventFilter
 from raftsched.cli.calendars.ics_rules import CYCLE_YEARS, Expander
-from raftsched.cli.parsing.text_files import without_undecoded
 from raftsched.model import zones
 
 # A calendar is a finite list, so an event that repeats forever is expanded only for these years around today.
@@ -87,14 +86,13 @@ def read_ics(text: str, zone: tzinfo | None, this_year: int, wanted: EventFilter
 def _needed_lines(text: str, wanted: EventFilter) -> list[str]:
     """Prepares a file for the icalendar library: returns its unfolded lines, without the irrelevant ones.
 
-    Only the properties that identify or select events, or determine their times, are kept. `text` must come from
-    `decode_text` and have Unix line ends. Raises ValueError if the file is truncated or too large.
+    Only the properties that identify or select events, or determine their times, are kept. `text` must have
+    Unix line ends. Raises ValueError if the file is truncated or too large.
     """
     if text.count("\n") > _MAX_LINES:
         raise ValueError(f"the iCalendar file has more than {_MAX_LINES:,} lines, the limit; export fewer years")
-    # Unfolding removes the line break and one space or tab (RFC 5545, 3.1). It works on bytes, since a fold may split a
-    # multi-byte character.
-    unfolded = re.sub(rb"\n\n+", b"\n", text.encode(errors="surrogateescape").strip())
+    # Unfolding removes the line break and one space or tab (RFC 5545, 3.1).
+    unfolded = re.sub(rb"\n\n+", b"\n", text.encode().strip())
     unfolded = unfolded.replace(b"\n ", b"").replace(b"\n\t", b"")
     if unfolded.rpartition(b"\n")[2].upper() != b"END:VCALENDAR":
         raise ValueError("the iCalendar file does not end with END:VCALENDAR; it may have been cut off")
@@ -121,7 +119,7 @@ def _relevant_lines(unfolded: bytes, wanted: EventFilter) -> Iterator[str]:
     for found in re.finditer(needed.encode(), unfolded, re.IGNORECASE | re.MULTILINE):
         if found.end() - found.start() > _MAX_LINE_BYTES:
             raise ValueError(f"the iCalendar file has a line of more than {_MAX_LINE_BYTES:,} bytes, the limit")
-        line = without_undecoded(found[0].decode(errors="surrogateescape")).rstrip()
+        line = found[0].decode().rstrip()
         if copy := wanted.copy_of(line):
             yield copy
         if found[2]:

@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
 from raftsched.cli.crontab.passwords import is_secret_setting, masked_line, password_places
-from raftsched.cli.parsing.text_files import has_undecoded, without_undecoded
 from raftsched.common.saved_text import decode_text
 from raftsched.model.cron_dialects import weekday_warning
 
@@ -126,10 +125,11 @@ class _InvalidLine(Exception):
 def parse_crontab(content: bytes, *, system: bool, dialect: str | None = None) -> Crontab:
     """Parses a crontab. With `system`, lines have a user column, as in /etc/crontab and /etc/cron.d.
 
-    Invalid lines are collected in the result. Raises ValueError only if the file exceeds a size limit.
+    Invalid lines are collected in the result. Raises ValueError if the file exceeds a size limit, or is UTF-16.
     """
     reader = _Reader(system, dialect)
-    whole = decode_text(content)
+    # Old crontabs have comments in legacy encodings. `_parse_line` refuses such bytes on any other line.
+    whole = decode_text(content, "surrogateescape")
     lines = _LINE_END.split(whole) if "\n" in whole.rstrip() else re.split(r"\r\n?|\n", whole)
     texts = [(number, line.lstrip().rstrip(" \t\r")) for number, line in enumerate(lines, start=1) if line]
     used = [(number, text) for number, text in texts if text and not text.startswith("#")]
@@ -141,6 +141,11 @@ def parse_crontab(content: bytes, *, system: bool, dialect: str | None = None) -
     return reader.crontab
 
 
+def _printable(text: str) -> str:
+    """Replaces the bytes that were not UTF-8 by U+FFFD."""
+    return text.encode(errors="surrogateescape").decode(errors="replace")
+
+
 def _option_comments(texts: list[tuple[int, str]]) -> Iterator[tuple[int, str, str, Remark]]:
     """Yields each comment such as `# name: backup`: the number of its schedule line, its key, its value and its place.
 
@@ -150,7 +155,7 @@ def _option_comments(texts: list[tuple[int, str]]) -> Iterator[tuple[int, str, s
     pending: list[tuple[str, str, Remark]] = []
     for number, text in texts:
         if comment := _OPTION_COMMENT.fullmatch(text):
-            pending.append((comment[1].lower(), comment[2].strip(), Remark(number, without_undecoded(text), "")))
+            pending.append((comment[1].lower(), comment[2].strip(), Remark(number, _printable(text), "")))
         elif text.startswith("#"):
             pending = [] if _COMMENTED_SCHEDULE.match(text) else pending
         elif pending and text and not _LIKE_A_SETTING.match(text):
@@ -201,7 +206,7 @@ class _Reader:
         try:
             notes = self._parse_line(number, text)
         except _InvalidLine as error:
-            self.crontab.refused.append(Remark(number, without_undecoded(text).replace("\0", "\\0"), str(error)))
+            self.crontab.refused.append(Remark(number, _printable(text), str(error)))
             if (setting := _LIKE_A_SETTING.match(text)) and not _SETTING_BEFORE_SCHEDULE.match(text):
                 self._unreadable[setting[1] or setting[2]] = number
                 self.crontab.has_unreadable_setting = True
@@ -214,10 +219,8 @@ class _Reader:
 
     def _parse_line(self, number: int, text: str) -> list[str]:
         """Records a setting or a schedule line, and returns the notes about it. Raises _InvalidLine."""
-        if has_undecoded(text):
-            raise _InvalidLine("the line is not valid UTF-8; convert the file, such as with iconv -f latin1 -t utf-8")
-        if "\0" in text:
-            raise _InvalidLine("the line contains a NUL byte")
+        if _printable(text) != text:
+            raise _InvalidLine("the line is not UTF-8 text; save as UTF-8, such as with iconv -f latin1 -t utf-8")
         if in_front := _SETTING_BEFORE_SCHEDULE.match(text):
             shown = masked_line(in_front[1])
             raise _InvalidLine(f"{shown} belongs on a line of its own, before the schedule; or quote the whole value")

@@ -14,7 +14,7 @@ from pydantic import TypeAdapter, ValidationError
 from raftsched.cli.parsing.values import parse_address
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.common import system
-from raftsched.common.saved_text import decode_text
+from raftsched.common.saved_text import NotUtf8, decode_text
 from raftsched.inputs.validate import check_queue
 from raftsched.model.errors import InvalidField
 
@@ -49,6 +49,8 @@ def read_host_file(content: bytes, origin: str) -> HostFile:
             raise ValueError("it needs queues, nodes and a token")
         if bool(host.certificate) != bool(host.key) or (host.key and not host.authority):
             raise ValueError("certificate and key need each other, and authority")
+    except NotUtf8 as error:
+        raise Failure(f"{origin}: {error}", exit_code=USAGE) from None
     except ValidationError as error:
         first = error.errors()[0]
         why = ": ".join([*map(str, first["loc"]), first["msg"]])

@@ -15,7 +15,7 @@ from raftsched.cli.option_groups import option_group
 from raftsched.cli.parsing.text_files import read_file
 from raftsched.cli.parsing.values import HomePath, parse_address
 from raftsched.common import masking
-from raftsched.common.saved_text import token_lines
+from raftsched.common.saved_text import NotUtf8, token_lines
 from raftsched.model.errors import InvalidField
 from raftsched.node.http_settings import OFF, HttpSettings, origin_of
 
@@ -102,6 +102,8 @@ def read_token(path: Path) -> str:
     """
     try:
         lines = token_lines(read_file(path, max_mib=1))
+    except NotUtf8 as error:
+        raise ValueError(f"{path}: {error}") from None
     except ValueError as error:
         raise ValueError(f"it must name a readable file: {error}") from None
     token = "\n".join(lines)

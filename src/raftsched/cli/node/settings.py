@@ -19,11 +19,11 @@ from typing import Any
 from raftsched.cli.node.auth_options import auth_settings
 from raftsched.cli.node.http_options import http_settings
 from raftsched.cli.parsing.amounts import read_duration_ms
-from raftsched.cli.parsing.text_files import has_undecoded, read_file, with_unix_line_ends
+from raftsched.cli.parsing.text_files import read_file, with_unix_line_ends
 from raftsched.cli.parsing.values import home_path, normalize_keyword, parse_address
 from raftsched.client.transport.addresses import split_addresses
 from raftsched.common.logs import LOG_FORMATS, LOG_LEVELS
-from raftsched.common.saved_text import decode_text
+from raftsched.common.saved_text import NotUtf8, decode_text
 from raftsched.common.sizes import parse_size
 from raftsched.model.errors import InvalidField
 from raftsched.model.retention import RetentionSettings, SizeBudget
@@ -195,13 +195,15 @@ def _tls_files(settings: Mapping[str, Any]) -> TlsFiles | None:
 def _secret_file(path: Path | None) -> Path | None:
     """Validates the cluster secret file, and returns `path`.
 
-    The SettingsError never contains the path, in case the user gave the secret itself instead of a file name.
+    The SettingsError has no path of a file that cannot be read, in case the user gave the secret itself instead.
     """
     if path is not None:
         try:
             read_secrets(path.read_bytes())
         except OSError as error:
             raise SettingsError(f"cluster_secret_file must name a readable file: {error.strerror}") from None
+        except NotUtf8 as error:
+            raise SettingsError(f"cluster_secret_file: {path}: {error}") from None
         except ValueError as error:
             raise SettingsError(f"cluster_secret_file: {error}") from None
     return path
@@ -238,8 +240,9 @@ def _text(key: str, value: Any, _directory: Path) -> dict[str, Any]:
         raise ValueError(
             f"{key} must be a string, not {'a list or table' if isinstance(value, list | dict) else repr(value)}"
         )
-    if has_undecoded(value):
-        raise ValueError(f"{key} is not valid UTF-8; save the file as UTF-8")
+    if re.search("[\udc80-\udcff]", value):
+        # Python decodes the invalid bytes of an environment variable to surrogates.
+        raise ValueError(f"{key} is not valid UTF-8")
     return {key: value}
 
 
@@ -332,7 +335,10 @@ def _alerts(key: str, value: Any, directory: Path) -> dict[str, Any]:
 
 
 def _read_password(name: str) -> str:
-    return decode_text(read_file(Path(name), max_mib=1)).rstrip("\r\n")
+    try:
+        return decode_text(read_file(Path(name), max_mib=1)).rstrip("\r\n")
+    except NotUtf8 as error:
+        raise ValueError(f"{name}: {error}") from None
 
 
 def _smtp(key: str, value: Any, directory: Path) -> dict[str, Any]:

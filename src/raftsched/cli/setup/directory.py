@@ -24,7 +24,7 @@ from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.setup.addresses import NodeAddress
 from raftsched.common import system
 from raftsched.common.access_tokens import new_token
-from raftsched.common.saved_text import decode_text
+from raftsched.common.saved_text import NotUtf8, decode_text
 from raftsched.model import grants
 from raftsched.model.errors import InvalidField
 from raftsched.model.retention import INITIAL_BUDGET_PERCENT
@@ -77,7 +77,11 @@ class ClusterDirectory:
     def token(self, name: str) -> str:
         """Returns the token in an environment file. Raises Failure or OSError."""
         file = self.environment_file(name)
-        for line in reversed(decode_text(file.read_bytes()).splitlines()):
+        try:
+            lines = decode_text(file.read_bytes()).splitlines()
+        except NotUtf8 as error:
+            raise Failure(f"{file}: {error}", exit_code=USAGE) from None
+        for line in reversed(lines):
             if assignment := _TOKEN_LINE.match(line):
                 return assignment["token"]
         raise Failure(f"{file} has no line RAFTSCHED_TOKEN=TOKEN", exit_code=USAGE)

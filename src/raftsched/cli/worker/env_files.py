@@ -15,7 +15,7 @@ from pathlib import Path
 from urllib.parse import unquote
 
 from raftsched.common import masking
-from raftsched.common.saved_text import decode_text
+from raftsched.common.saved_text import NotUtf8, decode_text
 
 log = logging.getLogger("raftsched.cli.env_files")
 
@@ -77,18 +77,22 @@ class _File:
         self.forms: dict[str, set[bytes]] = {}
         # Why the file or some of its lines cannot be used; empty if all is well.
         self.problem = ""
+        self.is_misencoded = False
         self.is_public = False
 
     def refresh(self) -> bool:
         """Reads the file again, and returns whether it could. Otherwise the earlier values stay."""
         try:
             content, self.is_public = self._read()
+            parsed = parse(content, self.values) if content != self._content else None
         except (OSError, ValueError) as error:
+            self.is_misencoded = isinstance(error, NotUtf8)
             self.problem = f"{self.path}: {error.strerror if isinstance(error, OSError) else error}"
             return False
-        if content != self._content:
+        self.is_misencoded = False
+        if parsed is not None:
             self._content = content
-            assignments, errors = parse(content, self.values)
+            assignments, errors = parsed
             self.values = dict(assignments)
             more = f"; {len(errors):,} lines are skipped" if len(errors) > 1 else "; the line is skipped"
             self._bad_lines = f"{self.path}: {errors[0]}{more}" if errors else ""
@@ -119,7 +123,8 @@ class _File:
 class EnvFiles:
     """A worker's environment files. A later one overrides an earlier one, and USER.env in `user_directory` all.
 
-    The constructor raises BadEnvFile if one of `paths` cannot be read. A bad line is no reason for that.
+    The constructor raises BadEnvFile if one of `paths` cannot be read, or if any file is not UTF-8. A bad line is no
+    reason for that.
     """
 
     def __init__(self, paths: Sequence[Path] = (), user_directory: Path | None = None) -> None:
@@ -132,6 +137,9 @@ class EnvFiles:
         self._warnings: dict[Path, str] = {}
         for file in self._shared:
             if not file.refresh():
+                raise BadEnvFile(file.problem)
+        for file in self._files_of(sorted(self._users_with_files())):
+            if not file.refresh() and file.is_misencoded:
                 raise BadEnvFile(file.problem)
 
     def read(self, user: str = "") -> Variables:
@@ -146,15 +154,18 @@ class EnvFiles:
 
     def check(self) -> list[str]:
         """Returns a message for each file that is faulty, and logs the new ones."""
-        users = set[str]()
-        if self._user_directory is not None:
-            # If the directory is not readable, the files of the users who have run a command show that.
-            with contextlib.suppress(OSError):
-                users = {path.stem for path in self._user_directory.glob("[!.]*.env")}
+        users = self._users_with_files()
         with self._lock:
             users |= self._of_users.keys()
             self._refresh(files := [*self._shared, *self._files_of(sorted(users))])
             return [file.problem for file in files if file.problem]
+
+    def _users_with_files(self) -> set[str]:
+        if self._user_directory is not None:
+            # If the directory is not readable, the files of the users who have run a command show that.
+            with contextlib.suppress(OSError):
+                return {path.stem for path in self._user_directory.glob("[!.]*.env")}
+        return set()
 
     def _files_of(self, users: Sequence[str]) -> Iterator[_File]:
         for user in users:
@@ -186,7 +197,7 @@ def secrets_in(name: str, value: str) -> Iterator[str]:
 
 
 def parse(content: bytes, earlier: Mapping[str, str]) -> tuple[list[tuple[str, str]], list[str]]:
-    """Returns the assignments of a file in order, and an error for each bad line.
+    """Returns the assignments of a file in order, and an error for each bad line. Raises NotUtf8.
 
     If no valid line sets the variable of a bad line, the variable keeps its value from `earlier`.
     """
@@ -224,8 +235,6 @@ def _assignment_at(text: str, position: int) -> tuple[str, str, int]:
         if "\\" in value:
             # Shells and systemd would drop it, and dotenv and Docker would keep it.
             raise ValueError("put a value with a backslash in single quotes")
-    if "\0" in value:
-        raise ValueError("a value cannot contain a NUL character")
     return name[1], value, end
 
 

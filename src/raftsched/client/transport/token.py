@@ -11,7 +11,7 @@ from pathlib import Path
 from raftsched.client.errors import InvalidField, PermissionDenied, RaftschedError, Unauthenticated
 from raftsched.client.transport import blocking
 from raftsched.common import masking
-from raftsched.common.saved_text import token_lines
+from raftsched.common.saved_text import NotUtf8, token_lines
 
 logger = logging.getLogger(__name__)
 
@@ -94,6 +94,8 @@ def _read(path: str) -> _Header:
         blocking.reraise_if_from_application(error)
         # The message omits the path, because it may really be a token that was put into the wrong variable.
         raise InvalidField(f"names a file that cannot be read: {error.strerror}", field=field) from None
+    except NotUtf8:
+        raise InvalidField(f"{path} is not UTF-8 text; save as UTF-8", field=field) from None
     words = [word for line in lines for word in line.split()]
     if len(words) != 1:
         found = "" if words else ", but the file is empty or has only comments"

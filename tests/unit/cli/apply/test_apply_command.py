@@ -22,9 +22,9 @@ def test_the_example_is_applied_changed_and_pruned(cli: CommandLine) -> None:
     assert {"kind": "CALENDAR", "name": "holidays", "values": {"dates": "2 days: 2030-12-25 to 2030-12-26"}} in read
     assert cli.text(*apply, str(TOML)).endswith("\n5 created\n")
     assert cli.text(*apply, str(YAML)) == "5 unchanged\n"
-    assert "interval.every: 15m -> 1h\n" in cli.text(*apply, "-", given=TOML.read_bytes().replace(b"15m", b"1h"))
+    assert "interval.every: 15m -> 1h\n" in cli.text(*apply, "-", given=YAML.read_bytes().replace(b"15m", b"1h"))
     assert "15m" in cli.text("audit", "--action", "job.update", "--namespace", "apply-example")
-    code, error = cli.failure(*apply, "-", given=TOML.read_bytes().replace(b'"shop"', b'"other"'))
+    code, error = cli.failure(*apply, "-", given=YAML.read_bytes().replace(b": shop", b": other"))
     assert (code, error["reason"], error["field"]) == (4, "OWNED_BY_OTHER", "calendars.holidays")
     assert [one["outcome"] for one in cli.document(*apply, "-", given=b"application: shop")["results"]] == [
         "PRUNED"

@@ -20,16 +20,19 @@ JOB = "jobs:\n  a:\n    handler: h\n    every: 5m\n"
 BOMB = "x-0: &n0 [a]\n" + "".join(f"x-{n + 1}: &n{n + 1} [*n{n}, *n{n}]\n" for n in range(40))
 
 
-def read(directory: Path, text: str, encoding: str = "utf-8") -> Manifest:
-    (directory / "f").write_bytes(text.encode(encoding))
-    return Manifest([directory / "f"])
+def read(directory: Path, text: str, encoding: str = "utf-8", suffix: str = "") -> Manifest:
+    (file := directory / f"f{suffix}").write_bytes(text.encode(encoding))
+    return Manifest([file])
 
 
 @pytest.mark.parametrize("example", [TOML, YAML])
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
-def test_both_examples_declare_the_same_resources_in_any_encoding(tmp_path: Path, example: Path, encoding: str) -> None:
+def test_both_examples_declare_the_same_resources_and_need_utf_8(tmp_path: Path, example: Path) -> None:
     text = ("# Büro\n" + example.read_text()).replace("\n", "\r\n")
-    assert read(tmp_path, text, encoding).resources == Manifest([TOML]).resources
+    assert read(tmp_path, text, "utf-8-sig", example.suffix).resources == Manifest([TOML]).resources
+    for encoding in ("utf-16", "utf-16-le", "cp1252"):
+        with pytest.raises(Failure) as caught:
+            read(tmp_path, text, encoding, example.suffix)
+        assert caught.value.message == f"{tmp_path}/f{example.suffix}: line 1 is not UTF-8 text; save as UTF-8"
 
 
 def test_yaml_guesses_no_types(tmp_path: Path) -> None:
@@ -67,17 +70,17 @@ MISTAKES = {
     "f:3: application: differs from 'a'": "application: a\n---\napplication: b\n",
     "the aliases expand to more": BOMB,
     "nested more than 64": "a: " + "[" * 100,
-    'f:2: jobs."a.b": needs cron': '\n[jobs."a.b"]\nhandler = "h"\n',
-    "a name with a dot needs quotes": '[jobs.a.b]\nhandler = "h"\n',
-    "f:3: jobs.a.retry.jitter: must be a number": '[jobs.a]\nhandler = "h"\nretry = { jitter = nan }\n',
-    "f:2: not TOML": "[jobs.a]\nevery = 5m\n",
+    'f.toml: jobs."a.b": needs cron': '\n[jobs."a.b"]\nhandler = "h"\n',
+    "f.toml: jobs.a.b: unknown key; a name with a dot needs quotes": '[jobs.a.b]\nhandler = "h"\n',
+    "f.toml: jobs.a.retry.jitter: must be a number": '[jobs.a]\nhandler = "h"\nretry = { jitter = nan }\n',
+    "f.toml:2: not TOML": "[jobs.a]\nevery = 5m\n",
 }
 
 
 @pytest.mark.parametrize("message", MISTAKES)
 def test_errors_name_file_line_and_key(tmp_path: Path, message: str) -> None:
     with pytest.raises(Failure) as caught:
-        read(tmp_path, MISTAKES[message])
+        read(tmp_path, MISTAKES[message], suffix=".toml" if message.startswith("f.toml") else "")
     assert message in caught.value.message
 
 

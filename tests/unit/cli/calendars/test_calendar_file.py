@@ -38,7 +38,7 @@ CHRISTMAS = {date(2030, 12, day) for day in (24, 25, 26)}
     ],
 )
 def test_many_forms_give_the_same_days(text: str) -> None:
-    for encoding in ("utf-8", "utf-8-sig", "utf-16", "cp1252"):
+    for encoding in ("utf-8", "utf-8-sig"):
         content = read(text, encoding)
         assert (content.days, content.windows) == (CHRISTMAS, set())
 
@@ -113,6 +113,24 @@ def test_many_forms_give_the_same_window(text: str) -> None:
 def test_a_doubtful_file_is_refused_with_the_cause(text: str, cause: str) -> None:
     with pytest.raises(ValueError, match=cause):
         read(text)
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "cp1252"])
+@pytest.mark.parametrize("text", ["2030-12-24 Frühschluss", ics("DTSTART:20301224 SUMMARY:Grüße")])
+def test_another_encoding_is_refused(text: str, encoding: str) -> None:
+    with pytest.raises(ValueError, match="save as UTF-8"):
+        read(text, encoding)
+
+
+def test_a_spreadsheet_is_not_taken_for_another_encoding() -> None:
+    with pytest.raises(ValueError, match="save a spreadsheet as CSV"):
+        read("PK\x03\x04\0\xff", "latin-1")
+
+
+def test_an_icalendar_fold_may_split_a_character() -> None:
+    # Written as Latin-1, \xc3 and \xbc are the two bytes of ü.
+    text = ics("DTSTART:20301224 SUMMARY:Gr\xc3|\xbcn").replace("|", "\r\n ")
+    assert read(text, "latin-1").days == {date(2030, 12, 24)}
 
 
 def test_options_resolve_the_ambiguities_of_a_file() -> None:

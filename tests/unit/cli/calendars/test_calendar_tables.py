@@ -68,7 +68,7 @@ def test_a_status_column_requires_where_or_every_row(
     assert len(read(text, every_row=True).days) == 3
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "big5"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_an_office_calendar_is_read_as_it_is(encoding: str) -> None:
     with pytest.raises(ValueError, match=r"holds '2', '0'.*--where '?(是否放假|3)=VALUE"):
         read(OFFICE, encoding=encoding)

@@ -122,7 +122,6 @@ def test_percent_signs_split_off_the_input(written: str, command: str, stdin: st
         ("hello world", "may not begin with 'hello'"),
         ("A='b", "the quote that begins the value of A is not closed"),
         ("A='b' # why", "text after the quoted value of A"),
-        ("a\0b", "NUL"),
     ],
 )
 def test_an_invalid_line_is_refused_with_the_reason(line: str, reason: str) -> None:
@@ -157,12 +156,17 @@ def test_dos_line_ends_are_not_part_of_the_command() -> None:
     assert entry.command == "a"
 
 
+def test_a_nul_byte_refuses_the_file() -> None:
+    with pytest.raises(ValueError, match="line 2 is not UTF-8 text"):
+        read("0 0 * * * a\n0 0 * * * a\0b\n")
+
+
 def test_mailto_is_noted_unless_it_is_empty() -> None:
     assert "not mailed" in read("MAILTO=root\n").notes[0].reason
     assert read('MAILTO=""\n').notes == []
 
 
-@given(st.binary(max_size=200), st.booleans())
+@given(st.binary(max_size=200).map(lambda content: content.replace(b"\0", b" ")), st.booleans())
 def test_no_input_breaks_the_reader(content: bytes, system: bool) -> None:
     crontab = parse_crontab(content, system=system)
     for entry in crontab.entries:

@@ -17,11 +17,17 @@ def dry_run(text: str, *options: str) -> Result:
 
 
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-be", "cp1252"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "cp1252"])
 def test_encoding_and_line_ends_change_nothing(encoding: str, line_end: str) -> None:
     clean = "CRON_TZ=Europe/Berlin\n# täglich\n0 3 * * * /opt/run\n"
     saved = clean.replace("\n", line_end).encode(encoding)
     assert parse_crontab(saved, system=False) == parse_crontab(clean.encode(), system=False)
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be"])
+def test_utf_16_is_refused_whole(encoding: str) -> None:
+    with pytest.raises(ValueError, match="save as UTF-8"):
+        parse_crontab("# daily\n0 3 * * * /opt/run\n".encode(encoding), system=False)
 
 
 @pytest.mark.parametrize(

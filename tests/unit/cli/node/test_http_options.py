@@ -24,7 +24,7 @@ def config_of(directory: Path, http: str, token: bytes = TOKEN.encode(), **optio
     return node_config(combine({"http_hosts": (), **options}, read_settings_file(file)))
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("text", [TOKEN, f"{TOKEN}\n", f"# für Ops\r\n\r\n  {TOKEN} \r\n"])
 def test_a_token_file_is_read_however_it_was_saved(tmp_path: Path, text: str, encoding: str) -> None:
     config = config_of(tmp_path, WITH_TOKEN, text.encode(encoding))

@@ -242,7 +242,7 @@ def test_every_option_has_the_variable_of_its_name(tmp_path: Path, started: list
     assert started[0].session_ttl_ms == 20_000
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "latin-1"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_settings_are_read_as_people_write_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encoding: str) -> None:
     monkeypatch.setenv("HOME", "/home/ada")
     file = tmp_path / "node.toml"

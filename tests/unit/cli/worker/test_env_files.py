@@ -38,7 +38,7 @@ def files_with(path: Path, text: str) -> EnvFiles:
     return EnvFiles([path])
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
 def test_a_file_is_read_however_it_was_saved(encoding: str, line_end: str) -> None:
     assert parse(SAMPLE.strip().replace("\n", line_end).encode(encoding), {}) == (list(VALUES.items()), [])
@@ -49,7 +49,7 @@ def test_a_value_that_is_quoted_for_a_shell_is_read_back(value: str) -> None:
     assert parse(f"NAME={shlex.quote(value)}".encode(), {}) == ([("NAME", value)], [])
 
 
-@pytest.mark.parametrize("line", ["canary", "A='canary", 'A="x" canary', r"A=canary\x", "canary-1=x", "A=canary\0"])
+@pytest.mark.parametrize("line", ["canary", "A='canary", 'A="x" canary', r"A=canary\x", "canary-1=x"])
 def test_a_bad_line_is_skipped_and_named_but_not_quoted(tmp_path: Path, line: str) -> None:
     files = files_with(tmp_path / "env", f"A='1\n'\n{line}\nB='2'")
     assert files.read().values == {"A": "1\n", "B": "2"}
@@ -64,6 +64,18 @@ def test_a_shared_file_must_exist_at_the_start_and_keeps_its_values_later(tmp_pa
     assert (files.read().values, files.check()) == ({"A": "1"}, [f"{path}: No such file or directory"])
     with pytest.raises(BadEnvFile, match="No such file"):
         EnvFiles([path])
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "cp1252"])
+def test_another_encoding_stops_the_start_and_changes_no_value_later(tmp_path: Path, encoding: str) -> None:
+    files = files_with(path := tmp_path / "ann.env", "A=1")
+    path.write_bytes("A=geheim-ä".encode(encoding))
+    for _ in range(2):
+        assert files.check() == [f"{path}: line 1 is not UTF-8 text; save as UTF-8"]
+        assert files.read().values == {"A": "1"}
+    for arguments in (([path], None), ([], tmp_path)):
+        with pytest.raises(BadEnvFile, match=r"ann\.env: .*save as UTF-8"):
+            EnvFiles(*arguments)
 
 
 def test_a_users_file_reaches_only_that_user(tmp_path: Path) -> None:

@@ -155,9 +155,9 @@ def test_a_local_time_is_read_in_the_jobs_zone() -> None:
         parse({"name": "a", "job": job})
 
 
-def test_a_file_is_refused_at_the_first_node_beyond_the_limit() -> None:
+def test_a_file_with_too_many_nodes_is_refused() -> None:
     with pytest.raises(ValueError, match="at most 10,000 steps"):
-        parse_workflow('{"nodes": [' + '{"name": "a", "job": {"handler": "h"}},' * 10_001 + "never read")
+        parse(*[{"name": "a", "job": {"handler": "h"}}] * 10_001)
 
 
 def test_deep_brackets_and_repeated_keys_are_refused() -> None:

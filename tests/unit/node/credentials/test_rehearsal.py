@@ -151,10 +151,16 @@ def test_the_https_certificate_is_rehearsed(machine: Machine) -> None:
 
 SAVED: dict[str, Callable[[bytes], bytes]] = {
     "notepad": lambda pem: codecs.BOM_UTF8 + pem.replace(b"\n", b"\r\n"),
-    "powershell": lambda pem: pem.decode().replace("\n", "\r\n").encode("utf-16"),
     "openssl": lambda pem: "Bag Attributes\n    friendlyName: Zoë\n".encode() + pem + b"trailing text",
     "concatenated": lambda pem: pem.replace(b"-----\n-----BEGIN", b"-----" + codecs.BOM_UTF8 + b"-----BEGIN").rstrip(),
 }
+
+
+def test_a_ca_that_was_appended_in_utf_16_is_not_skipped(machine: Machine) -> None:
+    credentials = machine.start()
+    machine.write(GOOD, ROOT.pem + OTHER.pem.decode().encode("utf-16"))
+    assert problems_after_refresh(credentials) == [("ca.pem", "format")]
+    assert "save as UTF-8" in credentials.status().warnings[0]
 
 
 @pytest.mark.parametrize("tool", SAVED)
