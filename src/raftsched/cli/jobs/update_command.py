@@ -22,9 +22,10 @@ from raftsched.cli.parsing.values import NON_EMPTY, Keyword, parse_zone
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import cell, local_time, print_json, shortened
 from raftsched.client import EtagMismatch, Job, JobSpec, Retention, RetryPolicy, SyncClient
-from raftsched.client.messages.updates import ROUNDS
 from raftsched.model.handler_sets import is_job_of_host
 
+# The maximum number of read-modify-write attempts while other callers keep changing the job.
+ROUNDS = 10
 # These parameters of `job create` are not copied: they cannot be changed, or `update` defines them itself.
 _NOT_SHARED = (
     "handler",

@@ -49,7 +49,8 @@ async def change_job(
         name = build(job_pb2.JobName, namespace=client.namespace, name=job)
         getattr(request, "job_name" if parent else "name").CopyFrom(name)
     else:
-        assign(getattr(request, parent) if parent else request, id_field, job, id_path)
+        id_message: Any = getattr(request, parent) if parent else request
+        assign(id_message, id_field, job, id_path)
     return await send(request)
 
 
