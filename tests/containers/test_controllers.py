@@ -13,7 +13,7 @@ from tests.cluster.commands import command
 from tests.containers.kubelet import DOMAIN, Kubelet, Pod
 from tests.containers.kubernetes import CORE, Kubernetes, control_plane
 from tests.containers.runtime import Runtime
-from tests.containers.tools import CHART, RELEASED_CHART, output_of, rendered
+from tests.containers.tools import CHART, output_of, released_chart, rendered
 from tests.waiting import until
 
 pytestmark = [pytest.mark.soak, pytest.mark.cluster, pytest.mark.timeout(1800)]
@@ -99,15 +99,15 @@ def test_a_new_installation_keeps_the_role_application(site: Site) -> None:
     assert worker_role(site) == "application"
 
 
-def test_a_released_chart_upgrades_in_place_and_registers_its_schedules(site: Site) -> None:
-    site.helm("install", "jobs", RELEASED_CHART, "--set=workers.args={app:app},workers.replicas=0")
+def test_a_released_chart_upgrades_in_place_and_registers_its_schedules(site: Site, tmp_path: Path) -> None:
+    site.helm("install", "jobs", released_chart(tmp_path), "--set=workers.args={app:app},workers.replicas=0")
     site.wait_for_rollout()
     released = site.secret()
     site.helm(*UPGRADE)
     site.wait_for_rollout()
-    assert site.secret().items() > released.items()
+    assert site.secret() == released
     assert len(set(site.secret().values())) == 4
-    assert worker_role(site) == "worker"
+    assert worker_role(site) == "application"
     site.helm(*UPGRADE, "--set=workers.replicas=1,workers.graceSeconds=5,workers.serviceAccount.create=true")
     site.wait(lambda: any("ticked" in site.log(pod) for pod in site.kubelet.pods.values()), "the schedule runs")
     assert "missing" in site.refusal(*UPGRADE, "--set=workers.args={missing:app}")

@@ -39,13 +39,11 @@ def test_a_node_knows_every_variable_that_it_is_given() -> None:
         assert given["RAFTSCHED_CLUSTER_SECRET_FILE"]
 
 
-def test_nodes_listen_on_ipv6_too_unless_the_image_is_too_old() -> None:
+def test_nodes_listen_on_ipv6_too() -> None:
     image = dict(pair.split("=") for pair in instructions("ENV")[0].split())
     for given in (compose_services()["node-1"]["environment"], variables(rendered({})["StatefulSet"])):
         settings = image | given
         assert (settings["RAFTSCHED_LISTEN"], settings["RAFTSCHED_HTTP_LISTEN"]) == ("[::]:7100", "[::]:8100")
-    old = variables(rendered({"image": {"tag": "0.3.0"}})["StatefulSet"])
-    assert old["RAFTSCHED_HTTP_LISTEN"] == "0.0.0.0:8100"
 
 
 def test_the_chart_sets_a_size_budget_that_only_a_new_cluster_adopts() -> None:

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.containers.tools import CHART, RELEASED_CHART, output_of, rendered, tools
+from tests.containers.tools import CHART, output_of, released_chart, rendered, tools
 
 SCALING = {"enabled": True, "queues": ["mail"], "target": 5}
 FEATURES = {
@@ -43,6 +43,9 @@ def test_an_unknown_name_is_refused_in_every_section() -> None:
     ("values", "reason"),
     [
         ({"nodes": {"hold": [4]}}, "there is no node 4"),
+        ({"image": {"tag": "0.7.0"}}, "needs raftsched 1.0.0 or later, not 0.7.0"),
+        ({"guard": None}, "missing property 'guard'|guard is required"),
+        ({"backup": {"keep": None}}, "missing property 'keep'|keep is required"),
         ({"nodes": {"podLabels": {"app.kubernetes.io/name": "x"}}}, "app.kubernetes.io/name"),
         ({"workers": {"env": {"KEY": {"valueFrom": {}}}}}, "workers/env/KEY"),
         ({"workers": {"args": ["a:b", "--grace=1m"], "graceSeconds": 5}}, "either this value or --grace"),
@@ -62,20 +65,20 @@ def test_values_that_cannot_work_are_refused(values: dict[str, Any], reason: str
 @pytest.mark.parametrize("values", [{"existingSecret": "mine", "workers": {"args": ["mail:app"]}}, FEATURES])
 def test_reusing_the_values_of_a_released_chart_gives_todays_defaults(tmp_path: Path, values: dict[str, Any]) -> None:
     chart = shutil.copytree(CHART, tmp_path / "chart")
-    (chart / "values.yaml").write_text(output_of(tools("render") / "helm", "show", "values", RELEASED_CHART))
+    shutil.copy(released_chart(tmp_path) / "values.yaml", chart)
     reused, fresh = rendered(values, chart), rendered(values)
     assert reused.pop("Job")["spec"] == fresh.pop("Job")["spec"]
     assert reused == fresh
 
 
-def test_released_values_are_obeyed_and_immutable_fields_stay() -> None:
+def test_released_values_are_obeyed_and_immutable_fields_stay(tmp_path: Path) -> None:
     shared = {"terminationGracePeriodSeconds": "20", "resources": None, "env": {"A": 1, "B": True}, "affinity": None}
     values = {
         "image": {"tag": 7, "pullSecrets": [{"name": "registry"}]},
         "nodes": shared | {"storage": {"size": 500_000, "className": "fast"}},
         "workers": shared | {"args": ["a:b", "--grace=1m"], "token": {"queues": None}},
     }
-    old, new = rendered(values, RELEASED_CHART), rendered(values | {"commonLabels": {"team": "shop"}})
+    old, new = rendered(values, released_chart(tmp_path)), rendered(values | {"commonLabels": {"team": "shop"}})
     assert all(one["metadata"]["labels"]["team"] == "shop" for one in new.values())
     assert old["Deployment"]["spec"]["template"]["spec"] == new["Deployment"]["spec"]["template"]["spec"]
     del old["StatefulSet"]["spec"]["minReadySeconds"]
@@ -128,6 +131,11 @@ def test_each_kind_of_worker_gets_only_options_that_it_has(
     assert ("schedules" in objects) == registers
 
 
+def test_schedules_are_registered_with_the_arguments_of_the_workers() -> None:
+    (container,) = rendered({"workers": {"args": ["mail:app", "--reload"]}})["schedules"]["spec"]["containers"]
+    assert container["command"] == ["raftsched", "worker", "mail:app", "--register-schedules"]
+
+
 def test_the_application_registers_schedules_without_a_mounted_secret() -> None:
     pod = rendered(FEATURES)["schedules"]["spec"]
     mounted = {mount["name"] for mount in pod["containers"][0]["volumeMounts"]}
@@ -140,7 +148,6 @@ def test_the_application_registers_schedules_without_a_mounted_secret() -> None:
         ({}, (), "application"),
         ({}, ("--is-upgrade",), "worker"),
         ({"existingSecret": "mine"}, (), "worker"),
-        ({"image": {"tag": "0.4.0"}}, (), "worker"),
         ({"workers": {"args": ["--shell"]}}, (), "worker"),
         ({"workers": {"token": {"role": "application"}}}, ("--is-upgrade",), "application"),
     ],

@@ -7,14 +7,14 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+import pytest
 import yaml
 
 from tests.programs import require_program
+from tests.released.releases import PREVIOUS
 
 ROOT = Path(__file__).resolve().parents[2]
 CHART = ROOT / "cluster/helm/raftsched"
-# The output of `helm package` at the release 0.3.0.
-RELEASED_CHART = Path(__file__).with_name("raftsched-0.3.0.tgz")
 DOCKERFILE = ROOT / "cluster/image/Dockerfile"
 
 
@@ -30,6 +30,16 @@ def tools(name: str) -> Path:
     if name != "hadolint":
         require_program("micromamba", advice="get it from conda-forge")
     return Path(output_of(ROOT / ".ci/container-tools", name).strip())
+
+
+def released_chart(directory: Path) -> Path:
+    """Extracts the previous release's chart into the directory. Skips the test if git's history lacks that release."""
+    git, tree = require_program("git"), f"{PREVIOUS.commit}:{CHART.relative_to(ROOT)}"
+    if subprocess.run([git, "cat-file", "-e", tree], cwd=ROOT, check=False).returncode:
+        pytest.skip("the previous release's chart comes from git's history, which is missing or shallow")
+    output_of(git, "archive", "--prefix=released/", f"--output={directory}/released.tar", tree, cwd=ROOT)
+    output_of("tar", "--extract", "--file=released.tar", cwd=directory)
+    return directory / "released"
 
 
 def rendered(values: Mapping[str, Any], chart: Path = CHART, *options: str) -> dict[str, Any]:

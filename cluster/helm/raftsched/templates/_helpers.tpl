@@ -1,8 +1,3 @@
-{{/*
-`helm upgrade --reuse-values` takes the defaults of the deployed chart instead of this one's. Every value that 0.3.0
-lacks may therefore be missing, and the templates repeat its default.
-*/}}
-
 {{/* The prefix of all object names. It is truncated, so that the suffixes that controllers add still fit. */}}
 {{- define "raftsched.name" -}}
 {{- ternary .Release.Name (printf "%s-raftsched" .Release.Name) (contains "raftsched" .Release.Name) | trunc 40 | trimSuffix "-" -}}
@@ -197,7 +192,7 @@ securityContext:
 {{/* The common part of the pods that run one command. They are placed like the nodes. */}}
 {{- define "raftsched.jobPod" -}}
 {{- $values := pick .Values.nodes "nodeSelector" "tolerations" "priorityClassName" }}
-{{- include "raftsched.pod" (list . "job" (set $values "serviceAccount" (dict "name" (.Values.jobs).serviceAccountName))) }}
+{{- include "raftsched.pod" (list . "job" (set $values "serviceAccount" (dict "name" .Values.jobs.serviceAccountName))) }}
 {{- end }}
 
 {{/* The common part of the containers that run one command with the admin token. */}}
@@ -205,7 +200,7 @@ securityContext:
 image: {{ include "raftsched.image" . | quote }}
 {{ include "raftsched.container" . }}
 env: {{- include "raftsched.env" (list (include "raftsched.callerEnv" (list . "admin.token")) dict) | indent 2 }}
-resources: {{ (.Values.jobs).resources | default (dict "requests" (dict "cpu" "50m" "memory" "128Mi")) | toJson }}
+resources: {{ .Values.jobs.resources | default (dict "requests" (dict "cpu" "50m" "memory" "128Mi")) | toJson }}
 terminationMessagePolicy: FallbackToLogsOnError
 {{- end }}
 
@@ -232,8 +227,7 @@ existing token gains rights. The generated Secret remembers the role.
 {{- with lookup "v1" "Secret" .Release.Namespace (include "raftsched.name" .) }}
 {{- $role = dig "annotations" "raftsched/worker-role" $role .metadata }}
 {{- else }}
-{{- $hasRole := not (regexMatch `^v?0\.[34]\.` (toString .Values.image.tag)) }}
-{{- $role = ternary "application" $role (and .Release.IsInstall $hasRole (not (include "raftsched.isBuiltInWorker" .))) }}
+{{- $role = ternary "application" $role (and .Release.IsInstall (not (include "raftsched.isBuiltInWorker" .))) }}
 {{- end }}
 {{- end }}
 {{- .Values.workers.token.role | default $role }}

@@ -8,11 +8,8 @@ RAFTSCHED_CLUSTER_SECRET_FILE: /etc/raftsched/secrets/cluster.secret
 RAFTSCHED_AUTH_ADMIN_TOKEN_FILE: /etc/raftsched/secrets/admin.token
 RAFTSCHED_AUTH_ENFORCE: "true"
 {{- /* Only a new cluster adopts this budget, so the chart need not tell an installation from an upgrade. */}}
-{{- if not (regexMatch `^v?0\.[34]\.` (toString .Values.image.tag)) }}
 RAFTSCHED_RETENTION_INITIAL_MAX_SIZE: "50%"
-{{- end }}
-{{- /* A node of 0.3.0 cannot listen on [::] if the kernel has no IPv6. */}}
-RAFTSCHED_HTTP_LISTEN: "{{ ternary "0.0.0.0" "[::]" (regexMatch `^v?0\.3\.` (toString .Values.image.tag)) }}:8100"
+RAFTSCHED_HTTP_LISTEN: "[::]:8100"
 RAFTSCHED_HTTP_HOSTS: {{ $name }} {{ $service }} {{ $service }}.svc {{ $service }}.svc.{{ .Values.clusterDomain }}
 {{- if .Values.tls.secretName }}
 RAFTSCHED_TLS_CERTIFICATE: /etc/raftsched/tls/tls.crt

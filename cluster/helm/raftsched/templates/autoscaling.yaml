@@ -1,4 +1,4 @@
-{{- if (.Values.workers.autoscaling).enabled }}
+{{- if .Values.workers.autoscaling.enabled }}
 {{- $name := include "raftsched.name" . }}
 {{- $scaling := .Values.workers.autoscaling }}
 {{- $query := list }}
@@ -7,8 +7,8 @@
 {{- else }}
 {{- fail "workers.autoscaling.queues: list the queues that the workers serve" }}
 {{- end }}
-{{- $min := dig "minReplicas" 1 $scaling | int }}
-{{- $max := dig "maxReplicas" 10 $scaling | int }}
+{{- $min := int $scaling.minReplicas }}
+{{- $max := int $scaling.maxReplicas }}
 {{- if gt $min $max }}
 {{- fail "workers.autoscaling.minReplicas: must not exceed maxReplicas" }}
 {{- end }}

@@ -1,4 +1,4 @@
-{{- if (.Values.backup).enabled }}
+{{- if .Values.backup.enabled }}
 {{- $name := include "raftsched.name" . }}
 {{- $backup := .Values.backup }}
 apiVersion: batch/v1
@@ -7,8 +7,8 @@ metadata:
   name: {{ $name }}-backup
   labels: {{- include "raftsched.labels" (list . "backup") | nindent 4 }}
 spec:
-  schedule: {{ $backup.schedule | default "17 3 * * *" | quote }}
-  timeZone: {{ $backup.timeZone | default "Etc/UTC" | quote }}
+  schedule: {{ $backup.schedule | quote }}
+  timeZone: {{ $backup.timeZone | quote }}
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
@@ -24,7 +24,7 @@ spec:
             - name: backup
               {{- include "raftsched.adminContainer" . | nindent 14 }}
               command: {{ list "sh" "-ec" (.Files.Get "files/backup.sh") "sh" | toJson }}
-              args: [/var/lib/backups, {{ quote $name }}, {{ $backup.keep | default 7 | int | quote }}]
+              args: [/var/lib/backups, {{ quote $name }}, {{ $backup.keep | int | quote }}]
               volumeMounts:
                 - {name: backups, mountPath: /var/lib/backups}
                 {{- include "raftsched.mounts" . | nindent 16 }}

@@ -7,7 +7,7 @@
 {{- end }}
 {{- $host := printf "%s-%%d.%s" $name (include "raftsched.nodeDomain" .) }}
 {{- $target := dict "release" .Release.Name "replicas" .Values.nodes.replicas "podTemplate" (include "raftsched.nodeChecksum" .) "host" $host "secrets" $hashes }}
-{{- if ne (toString (.Values.guard).enabled) "false" }}
+{{- if .Values.guard.enabled }}
 # A rollback renders no templates, but it runs the hooks that were stored with its target revision.
 apiVersion: v1
 kind: Pod

@@ -3,13 +3,16 @@
 {{- $nodes := .Values.nodes }}
 {{- $workers := .Values.workers }}
 
+{{- if regexMatch `^v?0\.[1-7]\.0\b` (toString .Values.image.tag) }}
+{{- fail (printf "image.tag: this chart needs raftsched 1.0.0 or later, not %v; use that release's chart" .Values.image.tag) }}
+{{- end }}
+
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- /* The API server rewrites 1024Mi as 1Gi, so an annotation keeps the size as it was given. */}}
 {{- $size := include "raftsched.text" $nodes.storage.size }}
 {{- $stored := (first .spec.volumeClaimTemplates).spec.resources.requests.storage }}
 {{- $known := list $stored (dig "annotations" "raftsched/storage-size" $size .metadata) }}
-{{- /* The chart of 0.4.0 wrote a number of bytes as 1e+10. */}}
-{{- if not (or (has $size $known) (has (toString $nodes.storage.size) $known)) }}
+{{- if not (has $size $known) }}
 {{- fail (printf "nodes.storage.size: a StatefulSet cannot change its volumes from %s to %s. Enlarge each PersistentVolumeClaim, run `kubectl delete statefulset %s --cascade=orphan`, and upgrade again" $stored $size $name) }}
 {{- end }}
 {{- /* Kubernetes would refuse this only after Helm has changed other objects, including the guard's ConfigMap. */}}
@@ -37,11 +40,11 @@
 {{- fail "workers.graceSeconds: give either this value or --grace in workers.args" }}
 {{- end }}
 
-{{- if and ($workers.autoscaling).enabled (not (or $workers.args $workers.command)) }}
+{{- if and $workers.autoscaling.enabled (not (or $workers.args $workers.command)) }}
 {{- fail "workers.autoscaling: there are no workers to scale; set workers.args or workers.command" }}
 {{- end }}
 
 {{- $accounts := list (include "raftsched.serviceAccount" (list . "node" $nodes)) (include "raftsched.serviceAccount" (list . "worker" $workers)) }}
-{{- if and ($nodes.serviceAccount).create ($workers.serviceAccount).create (eq (first $accounts) (last $accounts)) }}
+{{- if and $nodes.serviceAccount.create $workers.serviceAccount.create (eq (first $accounts) (last $accounts)) }}
 {{- fail "workers.serviceAccount.create: nodes.serviceAccount already creates this account; set it to false" }}
 {{- end }}

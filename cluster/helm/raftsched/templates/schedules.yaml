@@ -1,18 +1,12 @@
 {{- $workers := .Values.workers }}
 {{- $args := without ($workers.args | default list) "--reload" }}
-{{- $application := "" }}
-{{- range $args }}
-{{- $application = $application | default (regexFind "^[\\pL\\w.]+:[\\pL_][\\pL\\w.]*$" .) }}
-{{- end }}
-{{- $command := ($workers.schedules).command }}
+{{- $command := $workers.schedules.command }}
 {{- if and (not $command) (not (include "raftsched.isBuiltInWorker" .)) (include "raftsched.isPythonWorker" .) }}
-{{- if $workers.command }}
-{{- $command = concat $workers.command $args (list "--register-schedules") }}
-{{- else if $args }}
-{{- $command = concat (list "sh" "-ec" (.Files.Get "files/register-schedules.sh") "sh" $application) $args }}
+{{- if or $workers.command $args }}
+{{- $command = concat ($workers.command | default (list "raftsched" "worker")) $args (list "--register-schedules") }}
 {{- end }}
 {{- end }}
-{{- if and $command (ne (toString ($workers.schedules).register) "false") }}
+{{- if and $command $workers.schedules.register }}
 # Registers the schedules of the workers' tasks. It is a hook, so that its failure fails the release. The first
 # container creates a short-lived editor token, so that the application's code never sees the admin token.
 apiVersion: v1

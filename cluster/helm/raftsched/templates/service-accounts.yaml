@@ -1,5 +1,5 @@
 {{- range $component, $values := dict "node" .Values.nodes "worker" .Values.workers }}
-{{- if ($values.serviceAccount).create }}
+{{- if $values.serviceAccount.create }}
 ---
 apiVersion: v1
 kind: ServiceAccount

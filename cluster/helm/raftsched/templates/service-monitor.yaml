@@ -1,4 +1,4 @@
-{{- if (.Values.serviceMonitor).enabled }}
+{{- if .Values.serviceMonitor.enabled }}
 {{- $name := include "raftsched.name" . }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
@@ -14,7 +14,7 @@ spec:
       path: /metrics
       # The Operator labels each target with its Kubernetes namespace, which would hide the namespace of the jobs.
       honorLabels: true
-      interval: {{ .Values.serviceMonitor.interval | default "15s" | quote }}
+      interval: {{ .Values.serviceMonitor.interval | quote }}
       authorization:
         credentials: {name: {{ include "raftsched.secret" . | quote }}, key: viewer.token}
       {{- with .Values.tls.secretName }}

@@ -1,5 +1,5 @@
 {{- $labels := include "raftsched.labels" (list . "worker-token") }}
-{{- $hasViewer := or (.Values.serviceMonitor).enabled (.Values.workers.autoscaling).enabled }}
+{{- $hasViewer := or .Values.serviceMonitor.enabled .Values.workers.autoscaling.enabled }}
 {{- $keys := list "admin.token" "worker.token" }}
 # Grants a role to the workers' token, so that no worker pod needs the admin token. This Job is not a Helm
 # hook: `helm --wait` would run a hook only after the workers are ready, and they cannot start without the grant.

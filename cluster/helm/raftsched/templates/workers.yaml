@@ -15,7 +15,7 @@ metadata:
   name: {{ include "raftsched.name" . }}-workers
   labels: {{- include "raftsched.labels" (list . "worker") | nindent 4 }}
 spec:
-  {{- if not ($workers.autoscaling).enabled }}
+  {{- if not $workers.autoscaling.enabled }}
   replicas: {{ include "raftsched.text" $workers.replicas }}
   {{- end }}
   # Workers have no port to probe. A worker that cannot start exits within this time, which stops the rollout.
