@@ -189,11 +189,6 @@ func (c *Client) Invoke(ctx context.Context, method string, request, response an
 		if ctx.Err() == nil && c.config.tokens.hasReplacement(token, failure) {
 			continue
 		}
-		// Nodes before 0.7.0 refuse the request id of a signal as an unknown field.
-		if signal, ok := message.(*pb.SignalJobRequest); ok && signal.RequestId != nil && refusesField(failure, signal, "request_id") {
-			signal.RequestId = nil
-			continue
-		}
 		if isTooLate || !failure.retryable() && (ctx.Err() == nil || !failure.fromNetwork()) {
 			return failure
 		}
@@ -364,10 +359,4 @@ func sleep(ctx context.Context, duration time.Duration) {
 	case <-ctx.Done():
 	case <-time.After(duration):
 	}
-}
-
-// refusesField reports whether a node has refused the request because it does not know this field.
-func refusesField(failure *Error, request proto.Message, name protoreflect.Name) bool {
-	number := request.ProtoReflect().Descriptor().Fields().ByName(name).Number()
-	return failure.Metadata["number"] == strconv.Itoa(int(number))
 }

@@ -154,10 +154,6 @@ func fromRPC(err error, tokens *tokenSource) *Error {
 			}
 		}
 	}
-	// This is how nodes before 0.5.0 refuse a large payload, and a request with one.
-	if strings.Contains(typed.Message, "at most 262,144 are") || strings.Contains(typed.Message, "at most 1048576 are") {
-		typed.Message += " (a payload above 256 KiB needs raftsched 0.5.0 or later on the nodes)"
-	}
 	return typed
 }
 

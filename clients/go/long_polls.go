@@ -6,8 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	pb "raftsched/raftschedv1"
@@ -117,9 +115,7 @@ func (p *longPolls) call(client *Client, waiters []*resultWaiter, isShort bool) 
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if status.Code(err) == codes.Unimplemented {
-		p.usableFrom = time.Now().Add(time.Minute)
-	} else if err != nil {
+	if err != nil {
 		p.usableFrom = time.Now().Add(time.Second)
 	}
 	for _, waiter := range waiters {

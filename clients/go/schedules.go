@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 
-	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
 	pb "raftsched/raftschedv1"
@@ -86,7 +85,7 @@ func (c *Client) ScheduleMany(ctx context.Context, schedules ...Schedule) ([]*pb
 			if id != nil && errors.As(err, &failure) {
 				failure.RequestID = *id
 			}
-			return nil, c.scheduleError(err, func(at int) string { return fmt.Sprintf("changes[%d]", len(results)+at) })
+			return nil, scheduleError(err, func(at int) string { return fmt.Sprintf("changes[%d]", len(results)+at) })
 		}
 		results = append(results, response.Results...)
 	}
@@ -142,7 +141,7 @@ func (t Task[In, Out]) Schedules(ctx context.Context, client *Client, prefix str
 			Namespace: create.Job.Namespace, Handler: t.name, Prefix: prefix,
 			PageSize: 1_000, PageToken: token, Read: &pb.ReadOptions{Linearizable: true},
 		})
-		return page.GetJobs(), page.GetNextPageToken(), client.scheduleError(err, nil)
+		return page.GetJobs(), page.GetNextPageToken(), err
 	})
 }
 
@@ -177,20 +176,18 @@ func changeRequest(create *pb.CreateJobRequest, change *pb.ScheduleChange) *pb.C
 func (c *Client) changeSchedule(ctx context.Context, request *pb.ChangeSchedulesRequest) (*pb.ScheduleResult, error) {
 	response, err := pb.NewJobServiceClient(c).ChangeSchedules(ctx, request)
 	if err != nil {
-		return nil, c.scheduleError(err, func(int) string { return "job" })
+		return nil, scheduleError(err, func(int) string { return "job" })
 	}
 	return response.Results[0], nil
 }
 
-// scheduleError explains the error of a node that lacks the call. In a field, it replaces "changes[at]" by place(at).
-func (c *Client) scheduleError(err error, place func(at int) string) error {
+// scheduleError replaces "changes[at]" by place(at) in the error's field.
+func scheduleError(err error, place func(at int) string) error {
 	var failure *Error
 	if !errors.As(err, &failure) {
 		return err
 	}
-	if failure.Code == codes.Unimplemented && c.harness == nil {
-		failure.Reason, failure.Message = "NODE_TOO_OLD", "named schedules need raftsched 0.7.0 or later on the nodes"
-	} else if found := changeField.FindStringSubmatch(failure.Field); found != nil && place != nil {
+	if found := changeField.FindStringSubmatch(failure.Field); found != nil {
 		at, _ := strconv.Atoi(found[1])
 		return renamed(failure, place(at)+failure.Field[len(found[0]):])
 	}

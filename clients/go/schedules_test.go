@@ -3,7 +3,6 @@ package raftsched
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"net"
 	"slices"
 	"strings"
@@ -73,9 +72,4 @@ func TestThePagesOfARemovalShareOneRequestID(t *testing.T) {
 	client, requests := newPagingNode(t)
 	equal(t, must(sample.UnscheduleAll(t.Context(), client, "user-7/")), 4)
 	equal(t, (<-requests).GetRequestId(), (<-requests).GetRequestId())
-}
-
-func TestANodeWithoutNamedSchedulesIsTooOld(t *testing.T) {
-	_, err := sample.Unschedule(t.Context(), newScriptedNode(t).client, "a")
-	equal(t, errors.Is(err, Reason("NODE_TOO_OLD")), true)
 }

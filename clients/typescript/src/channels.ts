@@ -28,7 +28,6 @@ import {
   RaftschedError,
   retryAfterMs,
 } from "./errors.js";
-import { SignalJobRequestSchema } from "./gen/raftsched/v1/child_pb.js";
 import {
   type BulkCreateJobsRequest,
   BulkCreateJobsResponseSchema,
@@ -193,13 +192,6 @@ export class Channels {
       // The token file may hold a replacement for a refused token.
       const isRefusal = response.reason === "UNAUTHENTICATED" || response.reason === "PERMISSION_DENIED";
       if (isRefusal && this.#dialer.token(true) !== token && performance.now() < deadlineMs) continue;
-      // Nodes before 0.7.0 refuse the request id of a signal as an unknown field.
-      const refusesId = Number(response.metadata.number) === SignalJobRequestSchema.field.requestId.number;
-      if (method.name === "SignalJob" && refusesId && requestId !== undefined) {
-        const signalling = { ...fromBinary(SignalJobRequestSchema, encoded), requestId: undefined };
-        [encoded, requestId] = [Buffer.from(toBinary(SignalJobRequestSchema, signalling)), undefined];
-        continue;
-      }
       if (!isRetryable(response)) throw response;
       const mayHaveArrived = isFromNetwork(response) && !NEVER_SENT.test(response.message);
       const isWrite = requestId !== undefined || method.output.typeName === BulkCreateJobsResponseSchema.typeName;

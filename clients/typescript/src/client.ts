@@ -253,7 +253,7 @@ export class Client extends Channels {
   ): AsyncGenerator<Job> {
     const request = { ...named.ownerOf(task, namespace), prefix, pageSize: 1_000, pageToken: "", read: LINEARIZABLE };
     do {
-      const page = await this.call(JobService.method.listSchedules, request, options).catch(named.explain);
+      const page = await this.call(JobService.method.listSchedules, request, options);
       yield* page.jobs;
       request.pageToken = page.nextPageToken;
     } while (request.pageToken);

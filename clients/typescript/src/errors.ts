@@ -91,10 +91,7 @@ export function fromStatus({
 }: Pick<CreateError, "code" | "message" | "details">): RaftschedError {
   const detail = (type: string) => details.find(({ typeUrl }) => typeUrl.endsWith(`/google.rpc.${type}`))?.value;
   const info = detail("ErrorInfo");
-  // This is how nodes before 0.5.0 refuse a large payload, and a request with one.
-  const isEarlierLimit = /at most (262,144|1048576) are/.test(message);
-  const hint = isEarlierLimit ? " (a payload above 256 KiB needs raftsched 0.5.0 or later on the nodes)" : "";
-  const error = new RaftschedError(code, textOf(info, 1) || String(status[code]), message + hint);
+  const error = new RaftschedError(code, textOf(info, 1) || String(status[code]), message);
   error.metadata = Object.fromEntries(fieldsOf(info, 3).map((entry) => [textOf(entry, 1), textOf(entry, 2)]));
   error.field = textOf(fieldsOf(detail("BadRequest"), 1)[0], 1) || undefined;
   return error;

@@ -97,6 +97,8 @@ export type RetryOptions = Pick<JobOptions, "retry" | "maxAttempts" | "backoffMs
 export function retryOf({ retry, maxAttempts, backoffMs }: RetryOptions): JobInit["retry"] {
   if (maxAttempts === undefined && backoffMs === undefined) return retry;
   if (retry) throw invalid("retry", "give either this, or maxAttempts and backoffMs");
+  // On the wire, 0 means "unset", so a node would use the default.
+  if (maxAttempts === 0) throw invalid("maxAttempts", "must be at least 1, which means no retries");
   return { maxAttempts, initialBackoff: duration("backoffMs", backoffMs) };
 }
 

@@ -7,9 +7,7 @@
  */
 
 import { durationFromMs } from "@bufbuild/protobuf/wkt";
-import { status } from "@grpc/grpc-js";
 import { type Channels, pause } from "./channels.js";
-import { RaftschedError } from "./errors.js";
 import { type AwaitedResult, ExecutionService } from "./gen/raftsched/v1/execution_pb.js";
 
 /**
@@ -109,9 +107,8 @@ export class LongPolls {
         if (found.has(waiter.key)) waiter.finish(found.get(waiter.key));
         else this.#idle.add(waiter);
       }
-    } catch (error) {
-      const isOldNode = error instanceof RaftschedError && error.code === status.UNIMPLEMENTED;
-      if (waiters.size) this.#usableFromMs = performance.now() + (isOldNode ? 60_000 : 1_000);
+    } catch {
+      if (waiters.size) this.#usableFromMs = performance.now() + 1_000;
       for (const waiter of waiters) waiter.finish();
     }
     this.#calls[kind]--;

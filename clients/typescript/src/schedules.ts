@@ -2,7 +2,6 @@
 
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { timestampDate } from "@bufbuild/protobuf/wkt";
-import { status } from "@grpc/grpc-js";
 import type { CallOptions, Channels } from "./channels.js";
 import { invalid, RaftschedError } from "./errors.js";
 import { JobService, ScheduleChangeSchema, type ScheduleResult } from "./gen/raftsched/v1/job_pb.js";
@@ -92,14 +91,11 @@ export async function saveBatches(client: Channels, batches: Batch[], { requestI
   return results;
 }
 
-/** Throws the error, or a clearer one if the node lacks the call. In a field, `place(at)` replaces "changes[at]". */
-export function explain(error: unknown, place?: (at: number) => string): never {
+/** Throws the error. In its field, `place(at)` replaces "changes[at]". */
+function explain(error: unknown, place: (at: number) => string): never {
   if (!(error instanceof RaftschedError)) throw error;
-  if (error.code === status.UNIMPLEMENTED) {
-    throw new RaftschedError(error.code, "NODE_TOO_OLD", "named schedules need raftsched 0.7.0 or later on the nodes");
-  }
   const [, at, rest] = /^changes\[(\d+)\](?:\.save)?(.*)/.exec(error.field ?? "") ?? [];
-  throw at && place ? renamed(error, place(Number(at)) + rest) : error;
+  throw at ? renamed(error, place(Number(at)) + rest) : error;
 }
 
 function renamed(error: RaftschedError, field: string): RaftschedError {

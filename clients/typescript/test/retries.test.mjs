@@ -80,6 +80,7 @@ test("a wrong sleep or policy is a permanent error that names its field", async 
     [(x) => x.sleep(1), /atMostOnce/, { atMostOnce: true }],
     [(x) => x.step("a", () => x.sleep(1)), /not allowed during a step/],
     [step({ maxAttempts: -1 }), /maxAttempts: must be from 1/],
+    [step({ maxAttempts: 0 }), /maxAttempts: must be at least 1/],
     [step({ maxAttempts: 1.5 }), /maxAttempts: must be a whole/],
     [step({ backoffMs: 31 * DAY_MS }), /initialBackoff: must be from 0/],
     [step({ retry: {}, maxAttempts: 1 }), /retry: give either/],

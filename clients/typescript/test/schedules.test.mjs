@@ -2,7 +2,6 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { status } from "@grpc/grpc-js";
 import { Client, RaftschedError, task } from "raftsched";
 
 const remind = task("remind", { namespace: "shop", priority: 5, key: ({ id }) => id, delayMs: 1, maxDelayMs: 2 });
@@ -47,10 +46,4 @@ test("the pages of a removal share one request id", async () => {
   }));
   assert.equal(await client.unscheduleAll("remind", "user-7/"), 4);
   assert.deepEqual([requests[1].requestId, requests[1].changes[0].pageToken], [requests[0].requestId, "t"]);
-});
-
-test("a node without named schedules is too old", async () => {
-  const [client] = scripted(() => Promise.reject(new RaftschedError(status.UNIMPLEMENTED, "UNIMPLEMENTED", "")));
-  await assert.rejects(client.unschedule(remind, "a"), { reason: "NODE_TOO_OLD" });
-  await assert.rejects(client.schedules(remind).next(), { reason: "NODE_TOO_OLD" });
 });

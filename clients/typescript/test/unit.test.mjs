@@ -42,6 +42,7 @@ test("unknown names and wrong types are refused at every depth", async () => {
     ["delay", () => client.create("a", { delay: 1 })],
     ["jitter", () => client.create("a", { jitter: 5 })],
     ["queue", () => client.create("a", { queue: 5 })],
+    ["maxAttempts", () => client.create("a", { maxAttempts: 0 })],
     ["retry.attempts", () => client.create("a", { retry: { attempts: 1 } })],
     ["schedule.cron", () => client.create("a", { schedule: { cron: "* * * * *" } })],
     ["after", () => client.createWorkflow([{ name: "b", handler: "a", after: ["a"] }])],
