@@ -6,6 +6,7 @@ import pytest
 
 from raftsched.cli.host.host_file import read_host_file
 from raftsched.cli.node.http_options import read_token
+from raftsched.cli.node.initial_tokens import read_initial_tokens
 from raftsched.cli.node.settings import SettingsError, combine, node_config, read_settings_file
 from raftsched.cli.printing.exit_codes import Failure
 from raftsched.cli.setup.directory import ClusterDirectory
@@ -44,6 +45,7 @@ def test_another_encoding_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyP
     for read in (
         TokenSource,
         lambda: read_token(file),
+        lambda: read_initial_tokens(file),
         lambda: directory.token("admin"),
         lambda: read_host_file(file.read_bytes(), str(file)),
         lambda: read_settings_file(file),

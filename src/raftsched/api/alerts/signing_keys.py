@@ -56,7 +56,7 @@ def _read(name: str, settings: AlertSettings) -> str:
     except OSError as error:
         raise _wrong_file(f"names a file that this node cannot read: {error.strerror}") from None
     except NotUtf8:
-        raise _wrong_file("names a file that is not UTF-8 text; save as UTF-8") from None
+        raise _wrong_file(f"names {name}, which is not UTF-8 text; save as UTF-8") from None
 
 
 def _key_in(secret: str) -> bytes | None:

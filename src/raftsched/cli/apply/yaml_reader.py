@@ -166,8 +166,11 @@ class _Builder:
             if found := _UNICODE_BREAK.search(self._text, event.start_mark.index, event.end_mark.index):
                 code = f"{ord(found[0]):04X}"
                 raise ParseError(f"YAML takes the character U+{code} for a line break; write it as \\u{code}", line)
-        elif self.is_in_braces and not event.style and _JSON_COMMENT.search(event.value):
-            raise ParseError(f"{event.value[:60]!r} is not a YAML comment; begin one with #, or quote the text", line)
+        elif self.is_in_braces and not event.style:
+            if _JSON_COMMENT.search(event.value):
+                raise ParseError(f"{event.value[:60]!r} is not a YAML comment; begin one with #, or quote it", line)
+            if event.value in ("NaN", "Infinity", "-Infinity"):
+                raise ParseError(f"{event.value} is not a JSON number; put it in quotes if you mean the text", line)
 
     def _children(self) -> Iterator[Any]:
         while not isinstance(event := next(self.events), yaml.CollectionEndEvent):

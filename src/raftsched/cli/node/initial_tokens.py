@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from raftsched.cli.parsing.text_files import read_file, with_unix_line_ends
-from raftsched.common.saved_text import decode_text
+from raftsched.common.saved_text import NotUtf8, decode_text
 from raftsched.internal.v1.grants_pb2 import PutGrant
 from raftsched.model import grants
 from raftsched.model.errors import InvalidField
@@ -23,6 +23,8 @@ def read_initial_tokens(path: Path) -> tuple[PutGrant, ...]:
     """Returns the grants in the file. Raises ValueError, whose message quotes no value, since one may be a token."""
     try:
         document = tomllib.loads(with_unix_line_ends(decode_text(read_file(path, max_mib=1))))
+    except NotUtf8 as error:
+        raise ValueError(f"{path}: {error}") from None
     except (tomllib.TOMLDecodeError, RecursionError) as error:
         raise ValueError(f"the file is not TOML: {error}") from None
     found = []

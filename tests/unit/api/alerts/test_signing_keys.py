@@ -85,6 +85,12 @@ def test_a_caller_can_name_only_a_webhooks_secret_in_the_directory(settings: Ale
     assert "s3cr" not in str(caught.value)
 
 
+def test_a_file_must_be_utf_8(settings: AlertSettings) -> None:
+    (settings.secrets_dir / "ops.secret").write_text(new_webhook_secret(), encoding="utf-16")
+    with pytest.raises(InvalidField, match=r"ops\.secret, which is not UTF-8 text; save as UTF-8"):
+        signing_key(AlertChannel(secret_file="ops.secret"), settings)
+
+
 def test_a_file_needs_the_directory_and_excludes_a_secret(settings: AlertSettings) -> None:
     with pytest.raises(InvalidField, match="needs secrets_dir"):
         signing_key(AlertChannel(secret_file="ops.secret"), AlertSettings())

@@ -114,6 +114,12 @@ def test_a_commented_out_job_is_refused_through_an_alias_too(key: str, template:
     assert "is not a YAML comment" in refusal(template.replace("JOBS", jobs) + "\njobs: *jobs\n")
 
 
+@pytest.mark.parametrize("suffix", [".json", ""])
+@pytest.mark.parametrize("number", ["NaN", "Infinity", "-Infinity"])
+def test_a_number_that_json_lacks_does_not_become_text(number: str, suffix: str) -> None:
+    assert f"{number} is not a JSON number" in refusal(job_with(f"[{number}]"), suffix)
+
+
 def test_a_trailing_comma_in_json_is_named() -> None:
     assert "comma" in refusal('{"jobs": {},\n}', ".json")
 
