@@ -47,8 +47,7 @@ MISTAKES = {
     "5: jobs.a.payload.user: user must be the name": SHELL_JOB + "    payload: {command: x, user: 1000}\n",
     "5: jobs.a.payload.command: command cannot hold NUL": SHELL_JOB + '    payload: {command: "a\\0"}\n',
     "7: jobs.a.payload.env: env must map variable names": VARIABLES + "        - A=1\n",
-    "8: jobs.a.payload.env.EMPTY: env must map 'EMPTY' to a string or a number; write \"\"": VARIABLES
-    + "        EMPTY:\n",
+    "8: jobs.a.payload.env.EMPTY: has no value": VARIABLES + "        EMPTY:\n",
     "8: jobs.a.payload.env.A: env must map 'A' to a string or a number; put the": VARIABLES + "        A: [1]\n",
     "7: workflows.w.nodes.a.payload.cwd: unknown field": STEP + "        payload: {command: x, cwd: /}\n",
     "6: jobs.a.payload.cmd: unknown field": SHELL_JOB + "    hosts: [db1]\n    payload: {cmd: x}\n",
