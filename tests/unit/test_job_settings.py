@@ -2,7 +2,6 @@
 
 import dataclasses
 import inspect
-import re
 from datetime import timedelta
 
 import pytest
@@ -18,7 +17,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.job_settings import SETTINGS, Setting
 from raftsched.v1 import job_pb2
-from raftsched.v1.job_pb2_comments import COMMENTS
+from tests.released.releases import RELEASES
 
 # The options without which some settings are refused.
 _NEEDED = ("--overlap=queue", "--catch-up=all", "--at-most-once")
@@ -62,10 +61,13 @@ def test_an_option_reaches_the_profile_and_comes_back(setting: Setting) -> None:
     assert getattr(convert.job_value(response), setting.name) == expected
 
 
-def test_a_setting_names_the_release_of_its_level_in_the_proto() -> None:
+def test_a_setting_has_the_level_of_the_first_release_that_knows_it() -> None:
+    first_levels = {}
+    for release in reversed(RELEASES):
+        api = release.document("surface")["api"]
+        first_levels |= {one[0]: release.level for key, one in api.items() if key.startswith("field raftsched.v1.Job ")}
     for setting in SETTINGS:
-        new = re.search(r"Since ([\d.]+)\.$", COMMENTS.get(f"raftsched.v1.Job.{setting.name}", ""))
-        assert (new[1] if new else "0.1.0") == levels.RELEASE_OF_LEVEL[setting.level], setting.name
+        assert first_levels.get(setting.name.partition(".")[0], levels.HIGHEST) == setting.level, setting.name
 
 
 def test_a_setting_is_refused_below_its_level_in_any_command(monkeypatch: pytest.MonkeyPatch) -> None:
