@@ -22,13 +22,13 @@ def test_a_name_of_digits_never_reaches_another_job(cli: CommandLine) -> None:
         code, error = cli.failure(*line.split())
         assert (code, error["field"]) == (2, field), line
     for line in (
-        f"job get {word} --namespace default",
         f"job get {other} --namespace digits",
         f"backfill list {other} --namespace digits",
         f"execution list --job {other} --namespace digits",
     ):
         result = cli.run(*line.split())
         assert result.exit_code == 2, line
+    assert cli.document("job", "get", word, "--namespace", "default")["id"] == other
     cli.text("execution", "list", "--job", str(other), "--namespace", "default")
     cli.text("execution", "cancel", "--job", str(other), "--dry-run")
     assert cli.document("job", "get", word)["id"] == other

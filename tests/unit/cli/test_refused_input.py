@@ -56,6 +56,7 @@ COMMANDS = [
     ("apply f.yaml", "limits: {queue: {q: {concurrency: 0}}}", "limits.queue.q.concurrency: must be"),
     ("apply f.toml", "[limits.tenant.t]\nweight = 0", "limits.tenant.t.weight: must be"),
     ("apply f.yaml", job_file("payload:\n      room:\n      floor: 2"), "jobs.a.payload.room: has no value"),
+    ("apply f.yaml", job_file("payload: {//cdn.example: 1}"), "or quote the key"),
     ("apply f.toml", '[jobs.x-ray]\nhandler = "h"\nevery = "1h"', "jobs.x-ray: may be a template or a name"),
     ("apply f.yaml", "calendars: {x-mas: {dates: [2031-12-25]}}", "calendars.x-mas: may be a template or a name"),
     ("workflow create f.json", workflow_file(retry={"max_attempts": 0}), "retry.max_attempts: must be"),
@@ -69,7 +70,6 @@ COMMANDS = [
     ("job list --queue other --queue default", "", "--queue: takes one value"),
     ("job list --label a=1 --label a=2", "", "--label: no job has both"),
     ("job get 2 --namespace b", "", "is in the namespace default"),
-    ("job get 1 --namespace default", "", "also the name of job 2"),
 ]
 
 

@@ -31,8 +31,6 @@ class MissingValue:
     """A YAML key or list item without a value. `advice` describes the typing mistake that probably caused it."""
 
     advice: str
-    # Whether the writer may have meant YAML's null, as in `key:`. It is false if a typing mistake has lost the value.
-    may_be_null: bool = False
 
 
 class SharedMapping(dict[str, Any]):

@@ -14,7 +14,7 @@ from enum import StrEnum
 from typing import Any
 
 from raftsched.cli.apply.outline import KeyPath, path_of
-from raftsched.cli.apply.raw_values import MissingValue, SharedMapping, Unquoted, false_comment
+from raftsched.cli.apply.raw_values import MissingValue, SharedMapping, Unquoted
 from raftsched.cli.parsing.amounts import read_count, read_duration_ms
 from raftsched.cli.parsing.input_warnings import Warn, warn
 from raftsched.cli.parsing.values import normalize_keyword
@@ -142,8 +142,6 @@ def resources(value_type: ValueType) -> ValueType:
         for name, item in _entries(value).items():
             here, has_anchor = (*key_path, name), isinstance(item, SharedMapping) and item.has_anchor
             contains_anchors = isinstance(item, SharedMapping) and item.contains_anchors
-            if problem := false_comment(name):
-                raise InvalidValue(here, problem)
             if not name.startswith("x-"):
                 found[name] = value_type.read(item, here)
                 if name.startswith(("//", "#")) or (has_anchor and name.startswith((".", "_", "X-", "x_"))):

@@ -187,8 +187,7 @@ class _Builder:
                 raise ParseError(f"the key {key[:60]!r} is already on line {lines[key]}; remove one", line)
             value = self.value(next(self.events), (*key_path, key), event)
             if key != "<<" or not isinstance(key, Unquoted):
-                # A key that looks like a comment stays Unquoted, so that `value_types.resources` can recognise it.
-                own[key if false_comment(key) else str(key)], lines[key] = value, line
+                own[str(key)], lines[key] = value, line
                 continue
             for source in value if isinstance(value, list) else [value]:
                 if not isinstance(source, dict):
@@ -206,13 +205,7 @@ class _Builder:
         if not isinstance(key, str):
             raise ParseError(f"a key must be text; {_QUOTES}", line)
         if problem := false_comment(key):
-            # A key such as `// nightly` is usually an attempt to comment something out, so it is an error. Payloads and
-            # labels may have any key, and an "x-" template may become a payload through an alias, so these get only a
-            # warning. If an alias makes such a key the name of a job, `value_types.resources` refuses it.
-            is_template = any(str(part).startswith("x-") for part in key_path)
-            if not is_template and {"payload", "labels"}.isdisjoint(key_path[2:]):
-                raise ParseError(problem, line)
-            warn(f"{path_of(key_path)}: {problem}")
+            raise ParseError(problem, line)
         return key
 
     def _unquoted(self, event: Any, key_path: KeyPath, before: Any) -> Unquoted | MissingValue:
@@ -226,14 +219,14 @@ class _Builder:
 
     def _missing_value(self, event: Any, before: Any) -> MissingValue:
         end = event.end_mark.index
-        if comment := re.match(r" *#+(\S?)", self._text[end : end + 80]):
+        if re.match(r" *#+\S", self._text[end : end + 80]):
             # A real comment has a space after the #, unlike the text `#sales`.
-            return MissingValue("# begins a comment, so put text with # in quotes", may_be_null=not comment[1])
+            return MissingValue("# begins a comment, so put text with # in quotes")
         if hasattr(before, "value") and not self._text.startswith(":", before.end_mark.index):
             if re.search(r"\w[:=]", before.value):
                 return MissingValue("write a colon and a blank between a key and its value")
             return MissingValue("within braces, put text with a comma in quotes")
-        return MissingValue("give it one, or remove the key", may_be_null=True)
+        return MissingValue("give it one, or remove the key")
 
     def _mistake_hint(self, event: Any, before: Any) -> str:
         """Returns a hint if an unquoted scalar may have been cut short by a #, or may include a comment, key or list.

@@ -12,6 +12,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
+from raftsched.cli.parsing.input_warnings import warn
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.client import ExecutionNotFound, JobNotFound, PermissionDenied, SyncClient, WorkflowNotFound
 from raftsched.client.messages.filters import ALL_NAMESPACES
@@ -86,7 +87,8 @@ def resolve_ids(client: SyncClient, context: click.Context) -> dict[str, Any]:
     """Returns new values for the parameters that contain ids, with each number resolved to an id or a name.
 
     `client` must use the command's namespace. Raises Failure if a number is ambiguous, or is an id in another
-    namespace. An unknown id is passed on, so that the command itself reports it.
+    namespace. A read-only command takes an ambiguous number for an id, with a warning. An unknown id is passed on, so
+    that the command itself reports it.
     """
     namespace, by = given_namespace(context), context.find_root().params.get("by")
 
@@ -103,7 +105,10 @@ def resolve_ids(client: SyncClient, context: click.Context) -> dict[str, Any]:
         try:
             return word if found.means_name(namespace, "raftsched --by ") else int(given)
         except InvalidField as error:
-            raise Failure(error.message, exit_code=USAGE, field=error.field) from None
+            if context.command.name not in _READS or error.field == "namespace":
+                raise Failure(error.message, exit_code=USAGE, field=error.field) from None
+            warn(f"{error.message}; the id is used")
+            return int(given)
 
     values = {}
     for name, kind in _parameters_with_ids(context):
