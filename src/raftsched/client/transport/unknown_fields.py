@@ -9,7 +9,6 @@ import copy
 from google.protobuf.message import Message
 
 from raftsched.client.errors import InvalidField, NodeTooOld, RaftschedError
-from raftsched.common.version import VERSION
 
 
 def is_unknown_field(error: RaftschedError) -> bool:
@@ -21,6 +20,9 @@ def as_too_old(error: RaftschedError, request: object) -> RaftschedError:
     """Returns NodeTooOld if the node has refused a field that this client knows, and otherwise `error`."""
     if not is_unknown_field(error) or _has_unknown_fields(request):
         return error
+    # Reading the version would delay the first send of every process.
+    from raftsched.common.version import VERSION
+
     return NodeTooOld(
         f"the node's release does not know this field; upgrade the nodes to raftsched {VERSION}",
         field=_field_path(request, error.field, int(error.metadata["number"])),
