@@ -127,7 +127,7 @@ class NamedSchedules:
         return await self._gate.read(read, job_pb2.ReadOptions(), context)
 
     async def _require_level(self, context: RpcContext) -> None:
-        """Raises NodeTooOld. It does not wait for the level, because the SDK then makes the call of 0.6.0 instead."""
+        """Raises NodeTooOld, unless only this node lags behind the cluster's level."""
         if self._gate.core.machine.level < levels.NAMED_SCHEDULES:
             await self._gate.wait_readable(_CURRENT, context)
             levels.require(levels.NAMED_SCHEDULES, self._gate.core.machine.level, field="")
