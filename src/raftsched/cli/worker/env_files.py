@@ -123,8 +123,7 @@ class _File:
 class EnvFiles:
     """A worker's environment files. A later one overrides an earlier one, and USER.env in `user_directory` all.
 
-    The constructor raises BadEnvFile if one of `paths` cannot be read, or if any file is not UTF-8. A bad line is no
-    reason for that.
+    The constructor raises BadEnvFile if one of `paths` cannot be read. A bad line is no reason for that.
     """
 
     def __init__(self, paths: Sequence[Path] = (), user_directory: Path | None = None) -> None:
@@ -138,15 +137,18 @@ class EnvFiles:
         for file in self._shared:
             if not file.refresh():
                 raise BadEnvFile(file.problem)
-        for file in self._files_of(sorted(self._users_with_files())):
-            if not file.refresh() and file.is_misencoded:
-                raise BadEnvFile(file.problem)
 
     def read(self, user: str = "") -> Variables:
-        """Returns what the files say now for a command of `user`. Logs each new problem."""
+        """Returns what the files say now for a command of `user`. Logs each new problem.
+
+        Raises BadEnvFile if the command would lack the variables of a file that is not UTF-8.
+        """
         with self._lock:
             files = [*self._shared, *self._files_of([user])]
             self._refresh(files)
+            for file in files:
+                if file.is_misencoded and not file.values:
+                    raise BadEnvFile(file.problem)
             return Variables(
                 {name: value for file in files for name, value in file.values.items()},
                 tuple({form for file in files for forms in file.forms.values() for form in forms}),

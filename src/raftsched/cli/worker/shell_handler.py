@@ -6,7 +6,7 @@ import logging
 import math
 import time
 
-from raftsched.cli.worker.env_files import EnvFiles, Variables
+from raftsched.cli.worker.env_files import BadEnvFile, EnvFiles, Variables
 from raftsched.cli.worker.shell_payload import HARMLESS_STATUS_VARIABLE, REPORT_STDERR_VARIABLE, read_payload
 from raftsched.cli.worker.shell_process import (
     KEPT_HEAD_BYTES,
@@ -41,7 +41,10 @@ async def run_shell(context: Context, payload: bytes, env_files: EnvFiles, recor
         account = account_for(shell.user)
     except (ValueError, UserRefused) as error:
         raise PlainFailure(str(error), permanent=True) from error
-    variables = await asyncio.to_thread(env_files.read, account.name)
+    try:
+        variables = await asyncio.to_thread(env_files.read, account.name)
+    except BadEnvFile as error:
+        raise PlainFailure(str(error)) from error
     about = {"execution": context.execution_id, "job": context.job_id, "attempt": context.attempt, "user": account.name}
     log.info("shell command begins", extra={**about, "command": variables.mask(shell.command)})
     given = variables.values | shell.env

@@ -73,9 +73,19 @@ def test_another_encoding_stops_the_start_and_changes_no_value_later(tmp_path: P
     for _ in range(2):
         assert files.check() == [f"{path}: line 1 is not UTF-8 text; save as UTF-8"]
         assert files.read().values == {"A": "1"}
-    for arguments in (([path], None), ([], tmp_path)):
-        with pytest.raises(BadEnvFile, match=r"ann\.env: .*save as UTF-8"):
-            EnvFiles(*arguments)
+    with pytest.raises(BadEnvFile, match=r"ann\.env: .*save as UTF-8"):
+        EnvFiles([path])
+
+
+def test_a_users_file_in_another_encoding_stops_only_that_users_commands(tmp_path: Path) -> None:
+    (tmp_path / "ann.env").write_bytes("# Müller\nA=1".encode("cp1252"))
+    (tmp_path / "bob.env").write_text("A=2")
+    files = EnvFiles([], tmp_path)
+    with pytest.raises(BadEnvFile, match=r"ann\.env: line 1 .*save as UTF-8"):
+        files.read("ann")
+    assert files.read("bob").values == {"A": "2"}
+    (tmp_path / "ann.env").write_text("# Müller\nA=1", encoding="utf-8")
+    assert files.read("ann").values == {"A": "1"}
 
 
 def test_a_users_file_reaches_only_that_user(tmp_path: Path) -> None:
