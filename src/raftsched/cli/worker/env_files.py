@@ -156,18 +156,15 @@ class EnvFiles:
 
     def check(self) -> list[str]:
         """Returns a message for each file that is faulty, and logs the new ones."""
-        users = self._users_with_files()
+        users: set[str] = set()
+        if self._user_directory is not None:
+            # If the directory is not readable, the files of the users who have run a command show that.
+            with contextlib.suppress(OSError):
+                users = {path.stem for path in self._user_directory.glob("[!.]*.env")}
         with self._lock:
             users |= self._of_users.keys()
             self._refresh(files := [*self._shared, *self._files_of(sorted(users))])
             return [file.problem for file in files if file.problem]
-
-    def _users_with_files(self) -> set[str]:
-        if self._user_directory is not None:
-            # If the directory is not readable, the files of the users who have run a command show that.
-            with contextlib.suppress(OSError):
-                return {path.stem for path in self._user_directory.glob("[!.]*.env")}
-        return set()
 
     def _files_of(self, users: Sequence[str]) -> Iterator[_File]:
         for user in users:
