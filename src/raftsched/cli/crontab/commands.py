@@ -24,7 +24,6 @@ from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP, USAGE, Fai
 from raftsched.cli.printing.progress import progress
 from raftsched.cli.printing.responses import print_response
 from raftsched.client import OverlapPolicy
-from raftsched.common.saved_text import decode_text
 from raftsched.inputs import validate
 from raftsched.model import errors
 
@@ -249,7 +248,7 @@ def _reader(file: Path, system: bool | None, user: str | None, *, sync: bool) ->
             parsed.notes[:0] = name_notes(file, dialect)
         except ValueError as error:
             raise Failure(f"{file}: {error}", exit_code=USAGE) from error
-        if sync and not decode_text(content(), "replace").strip():
+        if sync and parsed.is_blank:
             # An empty file usually means that the program which should have written it failed.
             raise Failure(
                 f"{file} is empty, and --sync would cancel all jobs of its source",

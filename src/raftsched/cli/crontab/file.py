@@ -106,6 +106,7 @@ class Crontab:
     `names` maps the number of a schedule line, even a refused one, to the name in the `# name:` comment above it.
     `ignored_stderr` has the numbers of the lines below `# stderr: ignore`, and `harmless` the exit statuses from
     `# harmless:`. `passwords` has a warning for each line that seems to hold one. No text is masked yet.
+    `is_blank` says that the file has not even a comment.
     """
 
     entries: list[Entry] = field(default_factory=list)
@@ -116,6 +117,7 @@ class Crontab:
     ignored_stderr: set[int] = field(default_factory=set)
     harmless: dict[int, set[int]] = field(default_factory=dict)
     passwords: list[Remark] = field(default_factory=list)
+    is_blank: bool = False
 
 
 class _InvalidLine(Exception):
@@ -138,6 +140,7 @@ def parse_crontab(content: bytes, *, system: bool, dialect: str | None = None) -
     for number, text in used:
         reader.read(number, text, has_line_end=number < len(lines))
     _read_comments(texts, reader.crontab)
+    reader.crontab.is_blank = not whole.strip()
     return reader.crontab
 
 
