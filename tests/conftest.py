@@ -6,7 +6,7 @@ import signal
 import pytest
 from hypothesis import settings
 
-from raftsched.client.transport.fork_support import start_grpc, turn_off_fork_support
+from raftsched.client.transport import fork_support
 
 pytest_plugins = [
     f"tests.{name}" for name in ("leaks", "parallel", "progress", "selection", "skips", "soak", "time_limits", "times")
@@ -23,8 +23,10 @@ if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN:
 @pytest.fixture(scope="session", autouse=True)
 def _grpc_without_fork_support() -> None:
     """This starts gRPC's threads, so it must not happen before a parallel run has forked."""
-    turn_off_fork_support()
-    start_grpc()
+    fork_support.turn_off_fork_support()
+    fork_support.start_grpc()
+    # The warning would appear in the log of whichever test forks first.
+    fork_support._has_warned = True
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -42,6 +42,10 @@ LIBRARY = """
     def call_library():
         return len(channel.unary_unary("/grpc.health.v1.Health/Check")(b"", timeout=30))
 """
+# A program's imports precede its first call.
+IMPORT_APP = """
+    from raftsched import App
+"""
 HANDLERS = """
     from raftsched import App
     from tests.cluster.senders.children import start_children
@@ -128,8 +132,8 @@ def shop(node: Cluster, tmp_path: Path) -> Shop:
     [
         pytest.param(SCRIPT, [HANDLERS, RUN], id="run"),
         pytest.param(SCRIPT, [HANDLERS, SERVE], id="serve"),
-        pytest.param(SCRIPT, [CLIENT, HANDLERS, RUN], id="run after a client"),
-        pytest.param(SCRIPT, [CLIENT, HANDLERS, SERVE], id="serve after a client"),
+        pytest.param(SCRIPT, [IMPORT_APP, CLIENT, HANDLERS, RUN], id="run after a client"),
+        pytest.param(SCRIPT, [IMPORT_APP, CLIENT, HANDLERS, SERVE], id="serve after a client"),
         pytest.param(SCRIPT, [IMPORT, HANDLERS, SERVE], id="serve after an import of gRPC"),
         pytest.param(COMMAND, [CLIENT, HANDLERS], id="command with a client"),
         pytest.param(COMMAND, [LIBRARY, CLIENT, HANDLERS], id="command with another library"),
@@ -138,6 +142,7 @@ def shop(node: Cluster, tmp_path: Path) -> Shop:
 def test_the_children_of_a_handler_work(shop: Shop, command: list[str], parts: list[str]) -> None:
     shop.write(*parts)
     assert shop.outcomes(command) == {**WELL, "inherited": ""}
+    assert shop.log.count("would hang") == (LIBRARY in parts or IMPORT in parts)
 
 
 def test_a_workers_module_can_still_set_grpcs_other_variables(shop: Shop) -> None:
@@ -183,7 +188,7 @@ def test_the_children_of_a_handler_in_the_test_kit_work(shop: Shop) -> None:
     assert str({"fork": 1, "executor": 1, "pool": 1, "preexec_fn": 1, "inherited": ""}) in shop.output()
 
 
-@pytest.mark.parametrize("earlier", [[LIBRARY], [LIBRARY, "\ndel channel\n"], [IMPORT, CLIENT]])
+@pytest.mark.parametrize("earlier", [[LIBRARY], [LIBRARY, "\ndel channel\n"], [IMPORT, CLIENT], [CLIENT]])
 def test_a_worker_refuses_to_fork_if_grpc_was_started_with_fork_support(shop: Shop, earlier: list[str]) -> None:
     shop.write(*earlier, HANDLERS, SERVE)
     outcomes = shop.outcomes(SCRIPT)
@@ -206,7 +211,8 @@ def test_the_children_of_a_program_with_an_open_client_work(shop: Shop) -> None:
         print(start_children([*WAYS]))
     """
     shop.write(source)
-    assert shop.output() == f"{WELL | {'inherited': ''}}\n"
+    # Without a worker, gRPC shuts down for the fork, so a client in the child is not refused.
+    assert shop.output() == f"{WELL | {'client': 0, 'inherited': ''}}\n"
 
 
 FORK_AND_CALL = """
@@ -226,14 +232,94 @@ def test_a_client_leaves_fork_support_to_a_library_that_has_been_imported(shop: 
     assert "leader 1 library 2" in shop.output()
 
 
-def test_a_fork_names_the_cure_if_a_library_was_imported_only_after_a_client_had_connected(shop: Shop) -> None:
+OPEN_CLIENT = """
+    from raftsched import SyncClient
+    client = SyncClient()
+    client.create("ignored", queue="unserved")
+"""
+ASYNC_CLIENT = """
+    import asyncio
+    from raftsched import Client
+    client = Client()
+    asyncio.run(client.create("ignored", queue="unserved"))
+"""
+# The child opens its own channel: gRPC may fail the first call on an inherited connection.
+LIBRARY_IN_CHILD = """
+    if not os.fork():
+        import grpc
+        channel = grpc.insecure_channel(os.environ["RAFTSCHED_NODES"], [("grpc.enable_http_proxy", 0)])
+        os._exit(len(channel.unary_unary("/grpc.health.v1.Health/Check")(b"", timeout=30)))
+    print("library", os.waitstatus_to_exitcode(os.wait()[1]))
+"""
+
+
+@pytest.mark.parametrize(
+    "earlier",
+    [
+        pytest.param([CLIENT, LIBRARY, "\ncall_library()\n"], id="closed client, library in both"),
+        pytest.param([OPEN_CLIENT, LIBRARY, "\ncall_library()\n"], id="open client, library in both"),
+        pytest.param([OPEN_CLIENT], id="open client"),
+        pytest.param([ASYNC_CLIENT], id="asyncio client"),
+        pytest.param([IMPORT_APP, OPEN_CLIENT], id="open client beside an App"),
+    ],
+)
+def test_a_library_that_is_imported_after_a_clients_call_works_in_a_child(shop: Shop, earlier: list[str]) -> None:
+    shop.write(*earlier, LIBRARY_IN_CHILD)
+    output = shop.output()
+    assert "library 2" in output
+    assert "would hang" not in output
+
+
+def test_the_children_of_an_asyncio_client_with_idle_streams_do_not_crash(shop: Shop) -> None:
+    """An open stream would crash about every fourth child, once gRPC's threads have run there."""
+    source = """
+        import asyncio, time
+        from raftsched import Client
+
+        async def main():
+            codes = set()
+            async with Client() as client:
+                for _ in range(30):
+                    await client.create("ignored", queue="unserved")
+                    if not os.fork():
+                        time.sleep(0.02)
+                        os._exit(0)
+                    codes.add(os.waitstatus_to_exitcode(os.wait()[1]))
+            print("codes", codes)
+
+        asyncio.run(main())
+    """
+    shop.write(source)
+    assert "codes {0}" in shop.output()
+
+
+def test_a_watch_continues_after_a_fork_and_the_childs_client_is_refused(shop: Shop) -> None:
+    source = """
+        from raftsched import ForkedWhileOpen
+
+        next(batches := client.watch())
+        if not os.fork():
+            try:
+                client.status()
+            except ForkedWhileOpen:
+                os._exit(7)
+            os._exit(0)
+        code = os.waitstatus_to_exitcode(os.wait()[1])
+        job_id = client.create("ignored", queue="unserved").id
+        print("child", code, any(event.job_id == job_id for batch in batches for event in batch))
+    """
+    shop.write(OPEN_CLIENT, source)
+    assert "child 7 True" in shop.output()
+
+
+def test_a_fork_names_the_cure_if_a_client_has_turned_fork_support_off_for_an_app(shop: Shop) -> None:
     # A thread gets the name by which it is recognized only once it runs.
     wait = """
         from raftsched.client.transport.host import _grpc_has_threads
         from tests.waiting import until
         until(_grpc_has_threads, "gRPC's threads run")
     """
-    shop.write(CLIENT, LIBRARY, wait, FORK_AND_CALL)
+    shop.write(IMPORT_APP, CLIENT, LIBRARY, wait, FORK_AND_CALL)
     assert "GRPC_ENABLE_FORK_SUPPORT=1\nForkedWhileOpen\n" in shop.output()
     shop.environment["GRPC_ENABLE_FORK_SUPPORT"] = "1"
     assert "leader 1 library 2" in shop.output()

@@ -17,7 +17,7 @@ from raftsched.client.calls.create_calls import BatchSender
 from raftsched.client.calls.part import Page
 from raftsched.client.calls.waiting import timeout_seconds
 from raftsched.client.errors import ClientClosed, RaftschedError
-from raftsched.client.transport.host import check_host
+from raftsched.client.transport.host import check_host, disconnect_at_forks, forget_client
 from raftsched.client.transport.loop_thread import Call, LoopThread
 from raftsched.client.types.values import Job, JobSpec, Triggered
 from raftsched.common import system
@@ -112,10 +112,9 @@ class SyncClient:
 
     Use it as a context manager, or call `close`. Listings return ordinary iterators.
 
-    A client that was created before a fork works in both processes, as long as no client or worker was connected at the
-    time of the fork. Otherwise calls in the child raise ForkedWhileOpen.
-
-    After the last client has closed, a fork waits for gRPC's threads to exit, for at most 2 s.
+    The client disconnects before a fork, and its next call reconnects, in either process. The fork waits for gRPC's
+    threads to exit, for at most 2 s. If something keeps them running, such as a call in another thread or a worker,
+    calls in the child raise ForkedWhileOpen.
     """
 
     def __init__(
@@ -304,6 +303,7 @@ class SyncClient:
             thread, self._thread = self._thread, None
         if thread is not None:
             self._finalizer.detach()
+            forget_client(self)
             thread.close(self._client.close, self._timeout_s)
 
     def __enter__(self) -> Self:
@@ -328,6 +328,7 @@ class SyncClient:
             # threads and file descriptors.
             self._finalizer = weakref.finalize(self, self._thread.close, self._client.close, None)
             self._finalizer.atexit = False
+            disconnect_at_forks(self, functools.partial(self._thread.run_if_responsive, self._client._pool.disconnect))
         return self._thread
 
     def _run(self, coroutine: Coroutine[Any, Any, T], timeout_s: float | None = None) -> T:

@@ -8,17 +8,14 @@ import os
 import sys
 from datetime import UTC, datetime
 
-from raftsched.client import ForkedWhileOpen, SyncClient
+from raftsched.client import SyncClient
 
 address, *when = sys.argv[1:]
 client = SyncClient([address], timeout_s=30)
 
 
-def create() -> str:
-    try:
-        return str(client.create("h", run_at=datetime(2026, 7, 12, tzinfo=UTC)).id)
-    except ForkedWhileOpen:
-        return "refused"
+def create() -> int:
+    return client.create("h", run_at=datetime(2026, 7, 12, tzinfo=UTC)).id
 
 
 if "before" in when:

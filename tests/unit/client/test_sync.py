@@ -148,12 +148,12 @@ def test_closing_ends_a_call_that_is_backing_off(monkeypatch: pytest.MonkeyPatch
     ("when", "expected"),
     [
         (["after"], ["child 1", "parent 2"]),
-        (["before"], ["before 1", "child refused", "parent 2"]),
-        (["before", "busy"], ["before 1", "child refused", "parent 2"]),
+        (["before"], ["before 1", "child 2", "parent 3"]),
+        (["before", "busy"], ["before 1", "child 2", "parent 3"]),
     ],
     ids=["not yet used", "connected", "in use by a thread"],
 )
-async def test_after_a_fork_a_client_works_or_raises_forked_while_open(when: list[str], expected: list[str]) -> None:
+async def test_after_a_fork_a_client_works_in_both_processes(when: list[str], expected: list[str]) -> None:
     async with JobsNode() as node:
         script = Path(__file__).with_name("script_that_forks.py")
         process = await asyncio.create_subprocess_exec(

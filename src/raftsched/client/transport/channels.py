@@ -6,6 +6,7 @@ Concurrent calls share a channel, and go round-robin over the healthy nodes.
 import asyncio
 import contextlib
 import contextvars
+import weakref
 from functools import partial
 from typing import Any
 
@@ -32,6 +33,7 @@ from raftsched.client.transport.network import (
 from raftsched.client.transport.pem_files import PemFiles, Plaintext
 from raftsched.client.transport.stubs import Metadata, Method, Parsed, Request, Response, Stubs
 from raftsched.client.transport.target import Target
+from raftsched.common import system
 
 # A connection is replaced when a call on it times out and its calls have had no response for this long.
 _REPLACE_AFTER_S = 1.0
@@ -43,6 +45,19 @@ _FLUSH_TRIPS = 8
 # Larger requests take turns, or on a slow network they would all time out together. Their attempts get extra time.
 _LARGE_BYTES, _LARGE_AT_ONCE = 1 << 20, 2
 _SLOWEST_BYTES_PER_S = 200_000
+
+# The channels that have made an exchange, and so may have idle streams.
+_exchanging: "weakref.WeakSet[_Channel]" = weakref.WeakSet()
+
+
+def _end_idle_streams() -> None:
+    """With gRPC's fork support, an open stream can crash a forked child. Only its own event loop may end it."""
+    for channel in list(_exchanging):
+        if channel._expiry is not None and channel._expiry.get_loop() is asyncio._get_running_loop():
+            channel._take_idle(None)
+
+
+system.register_at_fork(before=_end_idle_streams)
 
 
 def open_channel(address: str, credentials: grpc.ChannelCredentials | Plaintext | None) -> grpc.aio.Channel:
@@ -98,6 +113,7 @@ class _Channel:
         if self._exchanges >= _MAX_EXCHANGES:
             return None
         if self._expiry is None:
+            _exchanging.add(self)
             self._expiry = asyncio.create_task(self._expire_streams(), context=contextvars.Context())
             # A program may close its event loop without closing its client, and gets no warning for that.
             self._expiry._log_destroy_pending = False  # type: ignore[attr-defined]

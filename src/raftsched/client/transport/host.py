@@ -3,14 +3,16 @@
 After a fork with an open channel, during interpreter shutdown or under eventlet, a gRPC call would hang regardless of
 its timeout. The client raises an error instead. None of this applies to the sends of tasks, which do not use the
 gRPC library (sockets.py).
+
+Blocking clients disconnect before a fork. If nothing else uses gRPC, it then shuts down, and the child starts afresh.
 """
 
 import gc
-import logging
 import os
 import sys
 import time
 import weakref
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from raftsched.client.errors import CannotCallHere, ForkedWhileOpen
@@ -20,18 +22,19 @@ from raftsched.common import system
 if TYPE_CHECKING:
     import grpc.aio
 
-logger = logging.getLogger(__name__)
-
 # Each live channel, with the id of the process that opened it. While any exists, gRPC depends on a background thread,
 # which a forked child lacks.
 _channels: weakref.WeakKeyDictionary["grpc.aio.Channel", int] = weakref.WeakKeyDictionary()
 # Channels inherited from the parent are kept forever, because finalizing the last one would wait for that thread.
 _inherited: list["grpc.aio.Channel"] = []
+# Each blocking client that has made a call in this process and is not closed, with the function that disconnects it.
+_open_clients: weakref.WeakKeyDictionary[object, Callable[[], None]] = weakref.WeakKeyDictionary()
 _pid = os.getpid()
 # Whether a fork should wait for gRPC's threads to exit. It is False after a wait has timed out because other code keeps
 # the threads alive.
 _awaits_threads = True
-# The process whose gRPC ran for another library at its last fork, without fork support. Its children cannot use gRPC.
+# The process whose gRPC did not shut down for its last fork, although no client had a channel. Clients cannot work in
+# its children.
 _threads_pid: int | None = None
 
 # The Linux names of the threads of gRPC's C core.
@@ -47,9 +50,14 @@ def _before_fork() -> None:
     if _lacks_threads():
         return
     if fork_support.has_started:
+        for disconnect in list(_open_clients.values()):
+            disconnect()
         _wait_for_grpc_threads()
+        if _channels or _grpc_has_threads():
+            fork_support.warn_if_child_may_hang()
     is_off = fork_support.is_off or os.environ.get(fork_support.VARIABLE) == "0"
-    _threads_pid = os.getpid() if is_off and not _channels and _grpc_has_threads() else None
+    # An open client's stream may keep the thread of `grpc.aio` alive, which not even fork support restarts.
+    _threads_pid = os.getpid() if (is_off or _open_clients) and not _channels and _grpc_has_threads() else None
 
 
 def _wait_for_grpc_threads() -> None:
@@ -57,7 +65,7 @@ def _wait_for_grpc_threads() -> None:
 
     gRPC shuts down in background threads after its last channel is gone, and has no API to wait for that. A child that
     is forked meanwhile inherits gRPC's locks and queues without the threads, and hangs or crashes in its first call.
-    gRPC's own fork handlers do not help, because they are usually off (fork_support.py).
+    gRPC's own fork handlers do not help, because they may be off (fork_support.py).
     """
     global _awaits_threads
     if _channels and all(channel.get_state().name == "SHUTDOWN" for channel in list(_channels)):
@@ -67,13 +75,7 @@ def _wait_for_grpc_threads() -> None:
         if _channels or not _grpc_has_threads():
             return
         time.sleep(_POLL_INTERVAL_S)
-    was_waiting, _awaits_threads = _awaits_threads, not _grpc_has_threads()
-    if fork_support.is_off and was_waiting and not _awaits_threads:
-        logger.warning(
-            "another library has a gRPC channel open, and gRPC's fork support is off, so a gRPC call in the forked"
-            " child would hang: open that channel after the fork, or set the environment variable %s=1",
-            fork_support.VARIABLE,
-        )
+    _awaits_threads = not _grpc_has_threads()
 
 
 def _grpc_has_threads() -> bool:
@@ -90,6 +92,7 @@ def _notice_fork() -> None:
     global _pid
     if _pid != os.getpid():
         _inherited.extend(channel for channel, pid in list(_channels.items()) if pid != os.getpid())
+        _open_clients.clear()
         _pid = os.getpid()
 
 
@@ -125,3 +128,12 @@ def check_host() -> None:
 def note_channel(channel: "grpc.aio.Channel") -> None:
     """Records a new channel, by weak reference, so that a fork can detect it."""
     _channels[channel] = os.getpid()
+
+
+def disconnect_at_forks(client: object, disconnect: Callable[[], None]) -> None:
+    """Calls `disconnect` before each fork, until `forget_client`. The function must not keep the client alive."""
+    _open_clients[client] = disconnect
+
+
+def forget_client(client: object) -> None:
+    _open_clients.pop(client, None)

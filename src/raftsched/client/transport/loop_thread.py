@@ -158,6 +158,12 @@ class LoopThread:
             raise CannotCallHere("a finalizer or log handler in the client's own thread cannot wait for the client")
         return Call(self._loop, coroutine, self._tasks)
 
+    def run_if_responsive(self, function: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Runs the function and waits for it, unless the loop is stuck, closed or the caller's own."""
+        if not self.is_current and not self._loop.is_closed():
+            with contextlib.suppress(DeadlineExceeded, ClientClosed):
+                self.submit(function()).result(_MIN_STALL_TIMEOUT_S)
+
     def close(self, last: Callable[[], Coroutine[Any, Any, None]], stall_timeout_s: float | None) -> None:
         """Runs `last`, cancels the remaining calls and stops the thread. Does not wait if `stall_timeout_s` is None."""
         if self.is_inherited:
