@@ -145,7 +145,7 @@ class Tail:
 
 def read_tail(data_dir: Path, confirmed: Confirmed) -> Tail:
     """Reads a stopped node's tail. Opening the state adds today's tables to it, so pass a copy of a fixture."""
-    with closing(Store(data_dir / "state")) as store, store.read() as view, closing(RaftLog(data_dir / "log")) as log:
+    with closing(Store(data_dir / "state", any_level=True)) as store, store.read() as view, closing(RaftLog(data_dir / "log")) as log:
         indexes = range(view.state().applied_index + 1, log.last_index + 1)
         commands = [command for index in indexes for command in content_of(log.entry(index).command).commands]
 

@@ -26,7 +26,12 @@ from raftsched.api.executions.worker_service import WorkerService, worker_settin
 from raftsched.api.http.listener import open_listener
 from raftsched.api.http.server import HttpServer
 from raftsched.api.server import ApiServer, Service
+from raftsched.model.errors import Settled, Unsettled
 from raftsched.node.config import NodeConfig
+from raftsched.node.conversion.checks import check_start
+from raftsched.node.conversion.engine import ConvertingEngine
+from raftsched.node.conversion.machine import STAND_IN
+from raftsched.node.engine import Engine
 from raftsched.node.core import Core
 from raftsched.node.credentials.files import Credentials
 from raftsched.node.open_files import raise_open_files_limit
@@ -58,8 +63,8 @@ DNS_POLL_INTERVAL_S = 0.5
 class Node:
     """Owns the parts of one node, and starts and stops them in order. Also receives the core thread's notifications."""
 
-    def __init__(self, config: NodeConfig) -> None:
-        self._config = config
+    def __init__(self, config: NodeConfig, engine_type: type[Engine] = Engine) -> None:
+        self._config, self._engine_type = config, engine_type
         self._stop_asked = asyncio.Event()
         self._core_gone = asyncio.Event()
         self._health_changed = asyncio.Event()
@@ -86,10 +91,20 @@ class Node:
             auth_methods=credentials.peer_auth_methods(),
             routes=config.routes,
         )
-        self._core = Core(config, peers, loop, self, credentials.status)
+        self._core = Core(config, peers, loop, self, credentials.status, self._engine_type)
         settings = worker_settings(config)
         self._workers = WorkerService(self._core, self._core.hub, settings, raise_open_files_limit())
-        await self._core.start()
+        try:
+            await self._core.start()
+        except Unsettled as unsettled:
+            peers.close()
+            if listener:
+                listener.socket.close()
+            if not (config.data_dir / STAND_IN).exists():
+                await asyncio.to_thread(check_start, config, unsettled, credentials.peer_auth_methods)
+            if self._stop_asked.is_set():
+                return
+            raise
         server = ApiServer(
             self._core,
             listen=config.listen,
@@ -228,11 +243,24 @@ def run_node(config: NodeConfig) -> None:
     gc.set_threshold(20_000)
     try:
         with asyncio.Runner(loop_factory=NodeEventLoop) as runner:
-            runner.run(Node(config).run())
+            runner.run(_run_with_fitting_machine(config))
     except lmdb.Error as error:
         if isinstance(refusal := unusable(config.data_dir, error), OSError) or is_corruption(error):
             raise refusal from error
         raise
+
+
+async def _run_with_fitting_machine(config: NodeConfig) -> None:
+    """Runs the node, and starts it again whenever it begins or ends a conversion (node/conversion/)."""
+    engine_type = Engine
+    while True:
+        try:
+            return await Node(config, engine_type).run()
+        except Unsettled:
+            engine_type = ConvertingEngine
+        except Settled:
+            logger.info("the data is converted")
+            engine_type = Engine
 
 
 async def wait_for_dns(config: NodeConfig) -> None:

@@ -488,6 +488,29 @@ class OtherFormat(RaftschedError):
     reason = "OTHER_FORMAT"
 
 
+class CannotConvert(RaftschedError):
+    """The node does not start, because the data of an earlier release cannot be converted now."""
+
+    code = Code.FAILED_PRECONDITION
+    reason = "CANNOT_CONVERT"
+
+
+class OtherMachine(Exception):  # noqa: N818 - it is no failure
+    """The node must restart with another state machine; see node/conversion/."""
+
+
+class Settled(OtherMachine):
+    """A conversion has ended."""
+
+
+class Unsettled(OtherFormat, OtherMachine):
+    """The state is of an earlier release. A node converts it when it starts."""
+
+    def __init__(self, level: int) -> None:
+        super().__init__()
+        self.level = level
+
+
 class ImpossibleState(RaftschedError):
     """The state machine found a state that its rules exclude; the node stops rather than diverge."""
 

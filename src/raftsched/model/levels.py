@@ -33,7 +33,7 @@ RELEASE_OF_LEVEL = {
 }
 
 # The range of levels that this release supports.
-LOWEST = LEVEL_1
+LOWEST = LEVEL_8
 HIGHEST = LEVEL_9
 # The level of an empty store, at which every log begins.
 FIRST = LEVEL_1

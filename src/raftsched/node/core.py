@@ -27,6 +27,7 @@ from raftsched.model.errors import (
     DisksNearlyFull,
     NodeNotReady,
     NoQuorum,
+    OtherMachine,
     OutcomeUnknown,
     RaftschedError,
     TooManyRequests,
@@ -104,7 +105,9 @@ class Core:
         loop: asyncio.AbstractEventLoop,
         loop_callbacks: LoopCallbacks,
         credential_status: Callable[[], CredentialStatus] = CredentialStatus,
+        engine_type: type[Engine] = Engine,
     ) -> None:
+        self._engine_type = engine_type
         self._credential_status = credential_status
         self._config = config
         self._peers = peers
@@ -480,6 +483,8 @@ class Core:
         failure: Exception | None = None
         try:
             self._iterate_until_stopped()
+        except OtherMachine as error:
+            failure = error
         except Exception as error:
             # The cause is a broken invariant or a corrupt disk. This node stops, and the other nodes continue without
             # it.
@@ -528,7 +533,7 @@ class Core:
             find_room=lambda needed_bytes: find_room(self._config.data_dir, needed_bytes),
             credential_status=self._credential_status,
         )
-        self._take_engine(Engine(self._config, environment))
+        self._take_engine(self._engine_type(self._config, environment))
 
     def _take_engine(self, engine: Engine) -> None:
         self._engine, self._health, self._view = engine, engine.health, engine.view()

@@ -23,7 +23,7 @@ from raftsched.dispatch.ports import Proposal
 from raftsched.dispatch.rounds import Rounds
 from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.model import levels
-from raftsched.model.errors import NodeDiverged, NodeDraining, NoQuorum
+from raftsched.model.errors import NodeDiverged, NodeDraining, NoQuorum, Unsettled
 from raftsched.node import corruption_note
 from raftsched.node.alerts.alert_loop import AlertLoop
 from raftsched.node.awaited_outcomes import AwaitedOutcomes
@@ -124,7 +124,11 @@ class Engine:
         config.data_dir.mkdir(parents=True, exist_ok=True)
         corruption_note.raise_if_present(config.data_dir)
         self.store = self._store_type(config.data_dir / "state")
-        self.machine = self._machine_type(self.store, node_id=config.node_id)
+        try:
+            self.machine = self._machine_type(self.store, node_id=config.node_id)
+        except Unsettled:
+            self.store.close()
+            raise
         self._log = self._log_type(config.data_dir / "log", background=environment.log_background)
         self.replica = Replica(
             RaftConfig(

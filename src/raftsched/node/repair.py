@@ -138,7 +138,7 @@ def _read_state(directory: Path) -> None:
 @contextmanager
 def open_state(directory: Path) -> Iterator[Store]:
     """Opens a store for the block, and converts LMDB's errors into StoreCorrupt or OSError."""
-    store = Store(directory)
+    store = Store(directory, any_level=True)
     try:
         yield store
     except lmdb.Error as error:

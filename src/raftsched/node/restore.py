@@ -115,7 +115,7 @@ def _prepare_state(directory: Path, header: BackupHeader, backup: Path) -> Backu
     """
     data = directory / "data.mdb"
     check_structure(data, max_bytes=None)
-    store = Store(directory)
+    store = Store(directory, any_level=True)
     try:
         with store.read() as view:
             state, feed, contents = view.state(), FeedHead.read(view), backup_contents(view)

@@ -18,20 +18,22 @@ from google.protobuf.message import DecodeError
 
 from raftsched.common.version import VERSION
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.errors import InvalidField, NodeNotReady, StoreCorrupt
+from raftsched.model.errors import InvalidField, NodeNotReady, StoreCorrupt, Unsettled
 from raftsched.node import corruption_note, identity, removal_note
+from raftsched.node.conversion.archive import Rules, live_errors, sealed_rules
 from raftsched.node.identity import Identity
 from raftsched.node.repair import LOG, STATE
 from raftsched.raft.entries import cause_of, content_of, to_apply
 from raftsched.raft.log_tail import LogTail
 from raftsched.state.machine import Machine
 from raftsched.state.queries.cluster import backup_contents
-from raftsched.store.environment import unusable
+from raftsched.store.environment import Store, unusable
 from raftsched.store.files.backup_file import BackupHeader
 from raftsched.store.image import backup_of
 from raftsched.store.scratch import ScratchStore
 from raftsched.v1.cluster_pb2 import BackupContents
 
+_LIVE = Rules(Machine, Store, ScratchStore, backup_of, backup_contents)
 _NO_DATA = "the node has none of the cluster's data"
 _NOTES = {
     corruption_note.NAME: f"the node had found its data corrupt, so the backup may be too; see {corruption_note.NAME}",
@@ -79,20 +81,37 @@ def salvage(
     if not (data_dir / STATE / "data.mdb").exists():
         raise NodeNotReady(_NO_DATA)
     try:
-        with closing(ScratchStore(data_dir / STATE)) as store:
+        return _salvage(_LIVE, data_dir, owner, write, before, keeps_corrupt)
+    except Unsettled:
+        with live_errors():
+            return _salvage(sealed_rules(), data_dir, owner, write, before, keeps_corrupt)
+
+
+def _salvage(
+    rules: Rules,
+    data_dir: Path,
+    owner: Identity,
+    write: Callable[[Iterator[bytes]], None],
+    before: int | None,
+    keeps_corrupt: bool,
+) -> Salvaged:
+    """Raises Unsettled, before it writes anything, if the rules cannot apply the node's entries."""
+    try:
+        with closing(rules.scratch_store(data_dir / STATE)) as store:
             warnings = store.correct(keeps_corrupt=keeps_corrupt)
             with store.read() as view:
                 state = view.state()
             if before is not None and before <= state.applied_index:
                 raise InvalidField(f"must be above {state.applied_index}, which the stored state has", field="before")
             with closing(LogTail(data_dir / LOG, state.applied_index, state.applied_term)) as tail:
-                end, failure = _replay(store, tail, min(tail.last_index + 1, before or tail.last_index + 1), owner)
+                end = min(tail.last_index + 1, before or tail.last_index + 1)
+                end, failure = _replay(rules, store, tail, end, owner)
                 missing = [_describe(tail, index) for index in range(end, tail.last_index + 1)]
             if end == 1:
                 raise NodeNotReady(_NO_DATA)
             with store.read() as view, store.readahead.scanning():
-                header, chunks = backup_of(view, cluster_id=owner.cluster_id, node=owner.node_id, version=VERSION)
-                contents = backup_contents(view)
+                header, chunks = rules.backup_of(view, cluster_id=owner.cluster_id, node=owner.node_id, version=VERSION)
+                contents = BackupContents.FromString(rules.backup_contents(view).SerializeToString())
                 write(chunks)
     except lmdb.Error as error:
         raise unusable(data_dir / STATE, error) from error
@@ -109,21 +128,23 @@ def _read_identity(data_dir: Path) -> Identity:
         raise StoreCorrupt(f"{data_dir / identity.NAME} is corrupt") from None
 
 
-def _replay(store: ScratchStore, tail: LogTail, end: int, owner: Identity) -> tuple[int, str]:
+def _replay(rules: Rules, store: ScratchStore, tail: LogTail, end: int, owner: Identity) -> tuple[int, str]:
     """Applies the entries before `end`. Returns the first index that is not applied, and its error if it has failed."""
     if end == tail.first_index:
         return end, ""
-    machine = Machine(store, node_id=owner.node_id)
+    machine = rules.machine(store, node_id=owner.node_id)
     for index in range(tail.first_index, end):
         try:
             term, command, _ = tail.entry(index)
             machine.apply_entry(index, term, to_apply(command))
             # Some of an entry's writes wait for the commit, and may fail too.
             machine.commit()
+        except Unsettled:
+            raise
         except Exception as error:  # noqa: BLE001 - a bug can raise anything, and the caller reports it
             # The entry is half applied, so the replay starts over.
             store.revert()
-            reached, failure = _replay(store, tail, index, owner)
+            reached, failure = _replay(rules, store, tail, index, owner)
             return reached, failure or cause_of(error)
     return end, ""
 

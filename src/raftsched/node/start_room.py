@@ -71,7 +71,7 @@ def _release_free_pages(data: Path, wanted: int) -> None:
 
 def _compact_log(state: Path, log_file: Path) -> None:
     """Deletes the entries that the state includes. The state's file must have been synced."""
-    with closing(Store(state.parent)) as store, store.read() as view:
+    with closing(Store(state.parent, any_level=True)) as store, store.read() as view:
         applied_index = view.state().applied_index
     with closing(RaftLog(log_file.parent)) as log:
         end = min(applied_index, log.commit_index)

@@ -16,6 +16,7 @@ from collections.abc import Iterable
 from raftsched.dispatch.cluster_view import LevelView
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
+from raftsched.model.errors import CannotConvert
 from raftsched.model.levels import Release
 from raftsched.model.retention import SizeBudget
 from raftsched.raft.ports import PeerTransport
@@ -65,10 +66,11 @@ class Upgrade:
         Returns 0.0 if it did, so that the core thread's loop runs again without sleeping, and otherwise None.
         """
         if self._replica.last_log_index == 0:
+            self._refuse_earlier_cluster()
             self._announced |= self._transport.peer_releases
         if self._machine.level != self._level:
             self._on_level_changed()
-        if self._level >= self._own.highest:
+        if not levels.LOWEST <= self._level < self._own.highest:
             return None
         next_level, releases = self._level + 1, self._releases()
         self._behind_since_s = {
@@ -80,13 +82,7 @@ class Upgrade:
             return None
         if self._proposed == (self._replica.term, next_level) or not self._leads_all_members(now_s):
             return None
-        new_levels = [next_level]
-        # Level 2 did not record which workflows are paused. At level 3 a migration guesses that from their steps'
-        # states, but at level 4 it also checks the audit trail (state/earlier/pause_migration.py). The migration runs
-        # at the end of an entry, so a cluster that can reach both levels does so in one entry.
-        if next_level == levels.PAUSES_OF_IDLE_JOBS and common >= levels.AUDITED_PAUSE_MIGRATION:
-            new_levels.append(levels.AUDITED_PAUSE_MIGRATION)
-        if not self._replica.append_level([_set_level(level) for level in new_levels]):
+        if not self._replica.append_level([set_level_command(next_level)]):
             return None
         self._proposed = (self._replica.term, next_level)
         return 0.0
@@ -111,13 +107,24 @@ class Upgrade:
                     )
         return LevelView(self._level, self._own.highest, releases, tuple(obstacles), tuple(alarms))
 
+    def _refuse_earlier_cluster(self) -> None:
+        """Raises CannotConvert if this empty node is to join peers that stay below its lowest level."""
+        for peer, release in self._transport.peer_releases.items():
+            if (release.lowest if release.pins_level else release.highest) < levels.LOWEST:
+                held = " with [upgrade] hold = true" if release.pins_level else ""
+                raise CannotConvert(
+                    f"node {peer} runs raftsched {release.name}{held}, and this release needs level {levels.LOWEST}:"
+                    f" first bring the cluster to {levels.RELEASE_OF_LEVEL[levels.LOWEST]} without `hold`"
+                )
+
     def _first_commands(self) -> list[bytes]:
         common = self._common_level(one or self._announced.get(member) for member, one in self._releases().items())
-        return [_set_level(level + 1, self._initial_budget) for level in range(self._level, common)]
+        return [set_level_command(level + 1, self._initial_budget) for level in range(self._level, common)]
 
     def _common_level(self, releases: Iterable[Release | None]) -> int:
-        """Returns the highest level that all releases allow. An unknown or pinned one allows only the current level."""
-        return min(self._level if one is None or one.pins_level else one.highest for one in releases)
+        """Returns the highest level that all releases allow. An unknown or pinned one allows no rise."""
+        current = max(self._level, levels.LOWEST)
+        return min(current if one is None or one.pins_level else one.highest for one in releases)
 
     def _on_level_changed(self) -> None:
         self._level = self._machine.level
@@ -147,7 +154,7 @@ class Upgrade:
         return f"node {member} has [upgrade] hold = true" if release.pins_level else ""
 
 
-def _set_level(level: int, budget: SizeBudget | None = None) -> bytes:
+def set_level_command(level: int, budget: SizeBudget | None = None) -> bytes:
     set_level = command_pb2.SetLevel(level=level, release=levels.RELEASE_OF_LEVEL[level])
     if budget is not None and level == levels.SIZE_BUDGET:
         set_level.budget_bytes, set_level.budget_percent = budget

@@ -14,7 +14,7 @@ from collections.abc import Callable
 import lmdb
 
 from raftsched.internal.v1 import command_pb2, peer_pb2
-from raftsched.model.errors import ImpossibleState, InvalidField, NodeDraining, OtherFormat, StoreCorrupt
+from raftsched.model.errors import ImpossibleState, InvalidField, NodeDraining, OtherFormat, OtherMachine, StoreCorrupt
 from raftsched.raft import guards, wire
 from raftsched.raft.background import InlineBackground
 from raftsched.raft.change_requests import Done
@@ -699,6 +699,8 @@ class Replica:
     def _fail(self, error: Exception) -> None:
         if self.fatal is None:
             self.fatal = error
+            if isinstance(error, OtherMachine):
+                return
             logger.critical(
                 "replica stopped: %s",
                 error,

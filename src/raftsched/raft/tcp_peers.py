@@ -256,7 +256,7 @@ class TcpPeers(PeerTransport):
     def set_release(self, release: Release) -> None:
         super().set_release(release)
         for inbound in list(self._inbound.values()):
-            if not _release_of(inbound.hello).is_compatible_with(release):
+            if not release_of(inbound.hello).is_compatible_with(release):
                 # The peer's release is no longer compatible with this node's. The connection is closed without a
                 # reason: the peer redials, and the refusal of that handshake gives it the reason.
                 self._close_inbound(inbound)
@@ -443,7 +443,7 @@ class TcpPeers(PeerTransport):
             self._close_inbound(older)
         inbound = _Inbound(PeerNode(hello.node), hello, connection, displaced_process, is_back)
         self._inbound[hello.node] = inbound
-        self.peer_releases[hello.node] = _release_of(hello)
+        self.peer_releases[hello.node] = release_of(hello)
         self.seen_membership_index = max(self.seen_membership_index, hello.membership_index)
         self._selector.register(connection, selectors.EVENT_READ, partial(self._on_readable, inbound))
         self._sync_connections()
@@ -489,7 +489,7 @@ class TcpPeers(PeerTransport):
 
         A refused member's release is recorded, so that an alarm can name it.
         """
-        release = _release_of(hello)
+        release = release_of(hello)
         if release.is_compatible_with(self.release):
             return None
         if hello.node in self._members.addresses:
@@ -580,7 +580,7 @@ def _with_release(hello: peer_pb2.Hello, release: Release) -> peer_pb2.Hello:
     return hello
 
 
-def _release_of(hello: peer_pb2.Hello) -> Release:
+def release_of(hello: peer_pb2.Hello) -> Release:
     """Returns the sender's release.
 
     A Hello without a range of levels counts as level 1 if it is from release 0.1.0. Any other such Hello gets level 0,

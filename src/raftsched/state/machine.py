@@ -29,6 +29,7 @@ from raftsched.model.errors import (
     InvalidField,
     RaftschedError,
     StoreCorrupt,
+    Unsettled,
 )
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
@@ -38,6 +39,7 @@ from raftsched.state.commands import (
     dead_letters,
     deadlines,
     family_work,
+    set_level,
     sweep,
     workflow_operations,
 )
@@ -77,6 +79,7 @@ from raftsched.store.meta.rewind_rows import RewindRow
 from raftsched.store.placeholder import install_placeholder
 from raftsched.store.queues.circuit_rows import Ejection, HandlerPool
 from raftsched.store.queues.ready_blocks import LOWEST_RANK
+from raftsched.store.settled import require_settled
 
 T = TypeVar("T")
 
@@ -146,6 +149,7 @@ class Machine:
     def _load(self) -> None:
         try:
             with self._store.readahead.scanning():
+                require_settled(View(self._store.write, self._store.tables))
                 self._context = ApplyContext(self._store, self._node_id, self.job_metrics)
         except (*CORRUPTION_ERRORS, *_UNREADABLE, ImpossibleState, StoreCorrupt) as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is corrupt: {error}") from error
@@ -196,6 +200,8 @@ class Machine:
         if index <= self.applied_index:
             raise ImpossibleState(f"entry {index} comes after entry {self.applied_index}")
         context = self._context
+        if context.level == levels.FIRST and not set_level.begins_cluster(entry):
+            raise Unsettled(levels.FIRST)
         effects = context.effects = Effects()
         context.index = index
         commands = self._decode(entry)

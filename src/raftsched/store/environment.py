@@ -23,7 +23,7 @@ import lmdb
 
 from raftsched.common import system
 from raftsched.model import levels
-from raftsched.model.errors import ImpossibleState, NodeDraining, NodeNotReady, OtherFormat, StoreCorrupt
+from raftsched.model.errors import ImpossibleState, NodeDraining, NodeNotReady, OtherFormat, StoreCorrupt, Unsettled
 from raftsched.model.meters import DISK_BOUNDS_S, Series
 from raftsched.store import keys
 from raftsched.store.batches import Row, ascends, take_batch
@@ -366,12 +366,21 @@ class Store:
     Invariant: the environment is closed or replaced only while `_readers` is 0.
     """
 
-    def __init__(self, path: Path, *, map_size: int | None = None, durable: bool = True) -> None:
+    def __init__(
+        self,
+        path: Path,
+        *,
+        map_size: int | None = None,
+        durable: bool = True,
+        any_level: bool = False,
+        is_placeholder: bool = False,
+    ) -> None:
         """Opens the store, and creates an empty one if there is none.
 
         `map_size` bounds its size; by default it can fill its disk. A store that is not `durable` never syncs.
 
         Raises StoreCorrupt if the files are corrupt, OtherFormat if this release cannot read them, and OSError.
+        Without `any_level`, a state below the lowest level raises Unsettled, and its file stays unchanged.
         """
         self.path = path
         self._durable = durable
@@ -394,7 +403,7 @@ class Store:
         self.scans: set[OpenScan] = set()
         self.between_commits = threading.Lock()
         # Whether the store holds only a placeholder until the next `install`; see placeholder.py.
-        self._is_placeholder = False
+        self._is_placeholder = is_placeholder
         # The id of the commit that was read last, with the caches that its views share, on all threads.
         self._shared_by_views: tuple[int, dict[type, Any]] = -1, {}
         # The caches that the views of all commits share, until the file is replaced.
@@ -414,7 +423,7 @@ class Store:
         self._map_size = map_size or _map_bytes(path)
         self._check_structure()
         self._remove_leftovers()
-        self._open()
+        self._open(any_level=any_level)
 
     def _check_structure(self) -> None:
         check_structure(self.path / "data.mdb")
@@ -602,7 +611,7 @@ class Store:
         for scan in self.scans.copy():
             scan.close()
 
-    def _open(self) -> None:
+    def _open(self, *, any_level: bool = True) -> None:
         self._shared_by_views, self._lasting = (-1, {}), {}
         self._env = _open_environment(self.path, self._map_size, durable=self._durable)
         # Use it only on the writing thread or while a view is open, since `install` replaces it with the file.
@@ -616,6 +625,8 @@ class Store:
                     txn.put(meta_keys.META_FORMAT, keys.pack_small_id(format_of_level(levels.FIRST)), db=meta)
                 else:
                     _check_format(self.path, txn, meta)
+                    if not any_level:
+                        _check_lowest_level(txn, meta)
             self.tables = Tables(*(self._env.open_db(name.encode()) for name in TABLE_NAMES))
         except lmdb.Error as error:
             self._env.close()
@@ -673,6 +684,16 @@ def _check_format(path: Path, txn: lmdb.Transaction[bytes], meta: lmdb._Database
         raise StoreCorrupt(f"{path}: the store has no format number")
     release = txn.get(meta_keys.META_LEVEL_RELEASE, b"", db=meta).decode(errors="replace")
     check_level(path, level_of_format(int.from_bytes(found)), release)
+
+
+def _check_lowest_level(txn: lmdb.Transaction[bytes], meta: lmdb._Database) -> None:
+    """Raises Unsettled for a state below the lowest level, unless it is still empty."""
+    level = level_of_format(int.from_bytes(txn.get(meta_keys.META_FORMAT, b"", db=meta)))
+    # Every first entry stores a membership, and only a restore removes it.
+    is_empty = level == levels.FIRST and txn.get(meta_keys.META_MEMBERSHIP, db=meta) is None
+    state = txn.get(meta_keys.META_STATE, db=meta) if is_empty else None
+    if level < levels.LOWEST and (not is_empty or (state and meta_rows.StateRow.unpack(state).applied_index)):
+        raise Unsettled(level)
 
 
 @contextmanager

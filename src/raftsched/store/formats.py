@@ -25,5 +25,5 @@ def check_level(subject: object, level: int, release: str) -> None:
             f"{subject} is at level {level}, and this release runs levels up to {levels.HIGHEST}: "
             f"install raftsched {release} or later"
         )
-    if level < levels.LOWEST:
+    if level < levels.FIRST:
         raise OtherFormat(f"{subject} has format {format_of_level(level)}, which no release has written")

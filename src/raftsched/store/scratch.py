@@ -52,7 +52,7 @@ class ScratchStore(Store):
     def _remove_leftovers(self) -> None:
         """Leaves them."""
 
-    def _open(self) -> None:
+    def _open(self, *, any_level: bool = True) -> None:  # noqa: ARG002 - it always does
         data = self.path / "data.mdb"
         self._env = lmdb.Environment(
             str(self.path), map_size=self._map_size, lock=False, max_dbs=len(TABLE_NAMES), lib_version=LMDB_MAJOR

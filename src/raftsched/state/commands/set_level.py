@@ -65,6 +65,13 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
     return Done()
 
 
+def begins_cluster(entry: bytes) -> bool:
+    """Whether an entry takes an empty state to the lowest level, as the first entry of a new cluster does."""
+    commands = map(command_pb2.Command.FromString, command_pb2.Entry.FromString(entry).commands)
+    wanted = [*range(levels.FIRST + 1, levels.LOWEST + 1)]
+    return [command.set_level.level for command in commands][: len(wanted)] == wanted
+
+
 def is_migrating(context: ApplyContext) -> bool:
     """Whether `migrate_some` has work."""
     return (
