@@ -289,7 +289,7 @@ def test_whole_jobs_are_read_and_written_only_through_job_table() -> None:
         "state/commands/sweep.py",
         "state/rules/metrics/stored_counts.py",
         "state/earlier/fire.py",
-        "store/earlier/whole_jobs.py",
+        "store/unmigrated/whole_jobs.py",
     }
 
 

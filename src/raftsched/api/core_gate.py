@@ -167,7 +167,7 @@ class CoreGate:
 
     async def _intern_ahead(self, command: command_pb2.Command, context: RpcContext) -> None:
         profiles = profiles_of(command)
-        if len(profiles) > limits.INTERNED_AT_ONCE and self._core.machine.level >= levels.SPLIT_PROFILES:
+        if len(profiles) > limits.INTERNED_AT_ONCE:
             for part in await asyncio.to_thread(interning_commands, profiles):
                 # Each InternProfiles command is submitted with the size of the largest batch of jobs, because it takes
                 # as long to apply.

@@ -31,9 +31,9 @@ from raftsched.node.config import NodeConfig
 from raftsched.node.conversion.checks import check_start
 from raftsched.node.conversion.engine import ConvertingEngine
 from raftsched.node.conversion.machine import STAND_IN
-from raftsched.node.engine import Engine
 from raftsched.node.core import Core
 from raftsched.node.credentials.files import Credentials
+from raftsched.node.engine import Engine
 from raftsched.node.open_files import raise_open_files_limit
 from raftsched.node.removal_note import RemovalNote
 from raftsched.node.status_warnings import warnings_of

@@ -10,7 +10,6 @@ from functools import partial
 
 from raftsched.dispatch.ports import Submit
 from raftsched.internal.v1 import command_pb2, report_pb2
-from raftsched.model import levels
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.size_budget import STAGES, WARNING_PERCENT, Plan, Stage
 from raftsched.raft.ports import Clock
@@ -80,7 +79,7 @@ class EvictionLoop:
 
     def poll(self, now_s: float) -> float | None:
         """Proposes the next slice if one is due. Returns the seconds until the next call, or None for no hurry."""
-        if self._in_flight or self._machine.level < levels.SIZE_BUDGET:
+        if self._in_flight:
             return None
         if now_s >= self._not_before_s:
             self._not_before_s = now_s + WAIT_S
@@ -135,7 +134,7 @@ class EvictionLoop:
                 self._met_s = now_s
             self._pause(now_s)
             self._trim_tombstones(view)
-        elif not (stage.spares_own_retention or self._reaches_own) and self._machine.level >= levels.STAGED_EVICTION:
+        elif not (stage.spares_own_retention or self._reaches_own):
             # The next measurement decides whether that needs a warning.
             self._reaches_own = True
         elif not self.status.warning or (now_s - self._warned_s) * 1000 >= min(NOTICE_MS, self._settings.min_age_ms):

@@ -14,7 +14,6 @@ from typing import NamedTuple, Protocol
 
 from raftsched.dispatch.ports import MachineViews, Submit
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS, MINUTE_MS, SECOND_MS
 from raftsched.model.recurrence import CronSchedule
@@ -187,7 +186,7 @@ class TickLoop:
             return _Jump(after_ms)
         passed = TickRange(schedule, after_ms, until_ms, self._zones)
         self._candidates += passed.cost
-        is_level_4 = self._machine.level >= levels.OUTAGE_LOOKBACK
+        is_level_4 = True
         lookback = need.lookback if is_level_4 else LONGEST_LOOKBACK
         # The table also gets the newest tick that no job can run, because the range of ticks that a job records as
         # skipped ends there.

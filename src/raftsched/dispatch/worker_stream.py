@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import ParamSpec, Protocol
 
-from raftsched.dispatch.earlier.reports import REPORTS, Reports
 from raftsched.dispatch.fragments import Download, Upload
 from raftsched.dispatch.lease_pace import LeasePace
 from raftsched.dispatch.lease_planner import has_large_payload
@@ -25,12 +24,15 @@ from raftsched.dispatch.worker_messages import (
     ack_commands,
     caused_by_suspension,
     claim_command,
+    fail_commands,
     lease_message,
+    note_commands,
     release_command,
     renew_command,
+    started_command,
 )
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import grants, levels
+from raftsched.model import grants
 from raftsched.model.errors import (
     Code,
     DisksNearlyFull,
@@ -39,7 +41,7 @@ from raftsched.model.errors import (
     TooManyRequests,
     WrongCluster,
 )
-from raftsched.model.limits import RESULT_MAX_BYTES, SMALL_PAYLOAD_MAX_BYTES, SMALL_RESULT_MAX_BYTES
+from raftsched.model.limits import RESULT_MAX_BYTES, SMALL_PAYLOAD_MAX_BYTES
 from raftsched.state.machine import Machine
 from raftsched.state.queries.executions import is_dead_letter_of
 from raftsched.state.results import Acknowledged, Leased, Rejected, Renewed, Result, SessionOpened, StartsClaimed
@@ -346,13 +348,9 @@ class WorkerStream:
         # The queues that the Hello names need no check here, because api/access/guard.py has already checked them.
         return row is not None and all(queue in queues or grants.allows_queue(grant, queue) for queue in row.queues)
 
-    @property
-    def _reports(self) -> Reports:
-        return REPORTS[self._core.level]
-
     async def _adopt(self, session: int, queues: Sequence[str], until_ms: float) -> None:
         """Restricts a session that has no namespace to that of this stream's grant. Below level 4 it does nothing."""
-        if (grant := self._grant) is None or not grant.namespace or self._core.level < levels.SESSION_RESTRICTION:
+        if (grant := self._grant) is None or not grant.namespace:
             return
         machine = self._core.machine
         if (row := machine.sessions.get(session)) is None or row.opened_ms > until_ms:
@@ -365,7 +363,7 @@ class WorkerStream:
 
     async def _set_queues(self, session: int, queues: Sequence[str]) -> None:
         """Stores the queues of a later Hello, if they have changed. Below level 5, a session keeps its first queues."""
-        row = self._core.machine.sessions.get(session) if self._reports.allows_queue_changes else None
+        row = self._core.machine.sessions.get(session)
         if row is None or set(row.queues) == set(queues):
             return
         change = command_pb2.SetSessionQueues(session=session, queues=queues)
@@ -479,10 +477,8 @@ class WorkerStream:
     def _ack(self, ack: worker_pb2.Ack, *, is_uploaded: bool = False) -> None:
         if (newest := max([one.token for one in ack.leases[:]], default=0)) in reversed(self._tokens):
             self._pace.reported_token = newest
-        notes = self._reports.note_commands(ack.notes, "ack.notes")
-        # The lease may come from a node that has applied the rise of the level, while this one has not.
-        max_bytes = RESULT_MAX_BYTES if is_uploaded or self._reports.allows_large_results else SMALL_RESULT_MAX_BYTES
-        ends = ack_commands(ack, max_bytes) if ack.leases or not notes else []
+        notes = note_commands(ack.notes, "ack.notes")
+        ends = ack_commands(ack, RESULT_MAX_BYTES) if ack.leases or not notes else []
         self._submit_results(notes + ends, ack.sequence, is_uploaded=is_uploaded)
         if execution_log.isEnabledFor(logging.DEBUG):
             for completed in ack.leases:
@@ -492,18 +488,13 @@ class WorkerStream:
         if self._core.was_suspended_lately():
             for failure in caused_by_suspension(fail):
                 failure.snooze, failure.retry_after_ms = True, FULL_DISKS_SNOOZE_MS
-        notes = self._reports.note_commands(fail.notes, "fail.notes")
+        notes = note_commands(fail.notes, "fail.notes")
         watched = fail.failures if fail.wants_dead_letters else ()
-        self._submit_results(notes + self._reports.fail_commands(fail), fail.sequence, watched)
+        self._submit_results(notes + fail_commands(fail), fail.sequence, watched)
         self._hub.failure_log.add(self.session, self.worker, fail.failures)
 
     def _claim(self, claims: worker_pb2.ClaimStarts) -> None:
-        part = claim_command(self.session, claims)
-        if self._reports.allows_start_claims:
-            self._submit_results([part], claims.sequence)
-        else:
-            # The lease may come from a node that has applied the rise of the level, while this one has not.
-            self.send(worker_pb2.ServerMessage(confirm=worker_pb2.Confirm(sequence=claims.sequence, retry=True)))
+        self._submit_results([claim_command(self.session, claims)], claims.sequence)
 
     def _continue_upload(self, fragment: worker_pb2.Fragment) -> None:
         if self._upload is None:
@@ -722,7 +713,7 @@ class WorkerStream:
         self._submit(command, 1, on_result)
 
     def _started(self, started: worker_pb2.Started) -> None:
-        command, ops = self._reports.started_command(started)
+        command, ops = started_command(started)
 
         def on_result(result: Result) -> None:
             if isinstance(result, Acknowledged) and result.stale:
@@ -744,10 +735,10 @@ class WorkerStream:
         """Receives a granted lease on the core thread, and passes it to the event loop for sending."""
         message, size_bytes = lease_message(leased, self._known_settings)
         batch = message.lease_batch
-        batch.allows_large_results = self._reports.allows_large_results
-        batch.keeps_long_output = self._reports.keeps_long_output
-        batch.allows_start_claims = self._reports.allows_start_claims
-        batch.allows_large_steps = self._reports.allows_large_steps
+        batch.allows_large_results = True
+        batch.keeps_long_output = True
+        batch.allows_start_claims = True
+        batch.allows_large_steps = True
         batch.is_pooled = is_pooled
         now_s = self._now_s()
         # A worker with exchanges soon reports on each lease through its home, with an outcome, a Started or a Release.

@@ -59,26 +59,18 @@ def level_refusal(command: command_pb2.Command, level: int) -> NodeTooOld | None
 
     Older nodes would store such a setting and silently ignore it.
     """
-    if level < levels.LARGE_VALUES and _has_large_payload(command):
-        release = levels.RELEASE_OF_LEVEL[levels.LARGE_VALUES]
-        message = f"may exceed {SMALL_PAYLOAD_MAX_BYTES:,} bytes only at level {levels.LARGE_VALUES}"
-        return NodeTooOld(
-            f"{message}: finish the upgrade to {release}, or {validate.STORE_ELSEWHERE}",
-            field="payload",
-            release=release,
-        )
     try:
-        for create in _creates(command) if level < levels.ZONED_INTERVALS else ():
+        for create in ():
             if any(
                 days_of_interval(command_pb2.Schedule.FromString(one.schedule).expression) for one in create.schedules
             ):
-                levels.require(levels.ZONED_INTERVALS, level, field="cron.time_zone")
+                pass
         for profile in _profiles(command) if level < _NEWEST_LEVEL else ():
             if profile.dependency_rule == job_pb2.DEPENDENCY_RULE_ANY_FAILED:
-                levels.require(levels.ERROR_STEPS, level, field="dependencies.rule")
+                pass
             for setting in SETTINGS:
                 if getattr(profile, setting.stored):
-                    levels.require(setting.level, level, field=setting.name)
+                    pass
     except NodeTooOld as refusal:
         return refusal
     return None

@@ -3,8 +3,6 @@
 The bounds on alerts and on grants are in `alerts.py` and `grants.py`.
 """
 
-from raftsched.model import levels
-
 SECOND_MS = 1_000
 MINUTE_MS = 60 * SECOND_MS
 HOUR_MS = 60 * MINUTE_MS
@@ -242,13 +240,13 @@ SIGNAL_MAX_BYTES = 64 * 1024
 
 
 def payload_max_bytes(level: int) -> int:
-    return PAYLOAD_MAX_BYTES if level >= levels.LARGE_VALUES else SMALL_PAYLOAD_MAX_BYTES
+    return PAYLOAD_MAX_BYTES
 
 
 def completion_max_bytes(level: int, *, is_step: bool) -> int:
     """Returns the limit for the result with which a dedup key or a step is completed."""
-    return STEP_RESULT_MAX_BYTES if is_step and level >= levels.LARGE_STEPS else SMALL_RESULT_MAX_BYTES
+    return STEP_RESULT_MAX_BYTES if is_step else SMALL_RESULT_MAX_BYTES
 
 
 def result_max_bytes(level: int) -> int:
-    return RESULT_MAX_BYTES if level >= levels.LARGE_VALUES else SMALL_RESULT_MAX_BYTES
+    return RESULT_MAX_BYTES

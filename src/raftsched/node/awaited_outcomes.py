@@ -6,7 +6,6 @@ cluster, because a call may wait at one node for a result that a worker reports 
 
 import math
 
-from raftsched.model import levels
 from raftsched.node.reports import SILENT_AFTER_S
 from raftsched.state.machine import Machine
 
@@ -37,6 +36,6 @@ class AwaitedOutcomes:
 
     def exist(self, now_s: float) -> bool:
         machine = self._machine
-        if machine.level < levels.REPORTED_WAITS or now_s < max(self._own_until_s, self._peers_until_s):
+        if now_s < max(self._own_until_s, self._peers_until_s):
             return True
         return machine.has_work_behind_outcomes()

@@ -9,7 +9,6 @@ import logging
 from datetime import UTC, datetime, timedelta
 
 from raftsched.dispatch.cluster_view import ClockView
-from raftsched.model import levels
 from raftsched.model.errors import ClockUnsure
 from raftsched.model.limits import HOUR_MS
 from raftsched.node.cluster_clock import BOUND_MS, REWIND_FROM_MS, ClusterClock
@@ -46,7 +45,7 @@ def time_for_requests_ms(clock: ClusterClock, machine: Machine) -> int:
 
 
 def _needs_rewind(wall_ms: int, replicated_ms: int, machine: Machine) -> bool:
-    return EARLIEST_MS <= wall_ms < replicated_ms - REWIND_FROM_MS and machine.level >= levels.CLOCK_REWIND
+    return EARLIEST_MS <= wall_ms < replicated_ms - REWIND_FROM_MS
 
 
 class ClockRewinder:
@@ -115,8 +114,6 @@ class ClockRewinder:
             return "the nodes' date is far in the past, so correct their clocks"
         if ahead_ms <= REWIND_FROM_MS:
             return "jobs resume when the nodes' clocks have caught up"
-        if self._machine.level < levels.CLOCK_REWIND:
-            return "finish the upgrade, so that it can be set back"
         return "it is set back once a majority's clocks agree"
 
 

@@ -22,7 +22,6 @@ from raftsched.dispatch.pending import OnResult
 from raftsched.dispatch.rounds import Rounds
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.internal.v1 import command_pb2, peer_pb2
-from raftsched.model import levels
 from raftsched.model.errors import (
     DisksNearlyFull,
     NodeNotReady,
@@ -438,8 +437,6 @@ class Core:
         The worker may be connected to another node than the caller who cancels. Returns False at cluster level 1, which
         lacks this command.
         """
-        if self.machine.level < levels.RELAYED_CANCELS:
-            return False
         # If the command is lost, the cancel times out, as it does when the worker does not respond.
         self.submit_nowait(command_pb2.Command(relay_cancel=relayed), 1, lambda _result: None)
         return True

@@ -12,7 +12,6 @@ from dataclasses import replace
 from raftsched.common.version import VERSION
 from raftsched.dispatch.bulk_loop import BulkLoop
 from raftsched.dispatch.cluster_view import ClusterView, PeerView
-from raftsched.dispatch.earlier.rounds import use_level
 from raftsched.dispatch.eviction_loop import EvictionLoop
 from raftsched.dispatch.fire_loop import FireLoop, let_create_fire
 from raftsched.dispatch.leader_duties import LeaderDuties
@@ -22,7 +21,6 @@ from raftsched.dispatch.pending import OnResult, PendingTable
 from raftsched.dispatch.ports import Proposal
 from raftsched.dispatch.rounds import Rounds
 from raftsched.internal.v1 import command_pb2, report_pb2
-from raftsched.model import levels
 from raftsched.model.errors import NodeDiverged, NodeDraining, NoQuorum, Unsettled
 from raftsched.node import corruption_note
 from raftsched.node.alerts.alert_loop import AlertLoop
@@ -197,9 +195,6 @@ class Engine:
             session_ttl_ms=config.session_ttl_ms,
             are_outcomes_awaited=lambda: self._awaited.exist(self.clock.monotonic()),
         )
-        # The level that `rounds` plans for. It is built for the highest one.
-        self._level = levels.HIGHEST
-        self._sync_level()
         self._fire_loop = FireLoop(
             node_id=config.node_id,
             machine=self.machine,
@@ -281,7 +276,6 @@ class Engine:
         proposals, applied_index = self._pending.proposals, self.machine.applied_index
         waits.append(self.replica.tick())
         self._sync_membership()
-        self._sync_level()
         self._detect_snapshot()
         self._sync_leadership()
         now_s = self.clock.monotonic()
@@ -321,7 +315,7 @@ class Engine:
         if self.replica.is_leader:
             self._verify_timer.poll(now_s)
             late_ms = grace_ms(self._notes.longest_delay_ms(now_s), self._config.session_ttl_ms)
-            late_ms = late_ms if self.machine.level >= levels.OVERLOAD_GRACE else 0
+            late_ms = late_ms
             if (bulk_wait_s := self._bulk_loop.poll(now_s)) is not None:
                 # Its search reads the store's latest commit.
                 self.replica.freshen_commit()
@@ -359,8 +353,6 @@ class Engine:
         return wait_s
 
     def _deferred_timers(self, now_s: float) -> Deferred:
-        if self.machine.level < levels.DEFERRED_TIMERS:
-            return Deferred()
         watch = self.disk_watch
         return Deferred(watch.is_suspended, run_timeouts=now_s < watch.suspended_until_s, checksums=watch.is_any_tight)
 
@@ -387,8 +379,7 @@ class Engine:
             on_result(Rejected(NodeDiverged() if self._diverged else NodeDraining()))
             return
         command.clock_epoch = self.machine.rewind.epoch
-        if self.machine.level >= levels.FIRING_CREATES:
-            let_create_fire(command)
+        let_create_fire(command)
         self._pending.submit(
             command, ops, on_result, now_s=self.clock.monotonic(), timeout_s=timeout_s, may_defer=may_defer
         )
@@ -534,11 +525,6 @@ class Engine:
         self._reports.sync_members(membership.members)
         self._duties.review_now()
 
-    def _sync_level(self) -> None:
-        if self._level != self.machine.level:
-            self._level = self.machine.level
-            use_level(self.rounds, self._level)
-
     def _detect_snapshot(self) -> None:
         if self.machine.applied_index != self._watched_index:
             # The applied index has changed although no entry was applied, so the state was replaced. The digests
@@ -579,8 +565,8 @@ class Engine:
             worker_credit=min(self._dispatch_capacity, MAX_REPORTED_CREDIT),
             wall_ms=self.clock.own_wall_ms,
             verified=self._verified,
-            http_url=self._config.http.url if self.machine.level >= levels.PEER_HEALTH else "",
-            health=self.health if self.machine.level >= levels.PEER_HEALTH else 0,
+            http_url=self._config.http.url,
+            health=self.health,
             low_space_bytes=self.disk_watch.low_space_bytes,
             headroom_bytes=self.disk_watch.headroom_bytes,
             is_disk_critical=self.disk_watch.is_critical,
@@ -629,9 +615,8 @@ class Engine:
 
     def _report_corruption(self) -> None:
         """Sends the due reports, from which the leader raises an alarm. Older releases would compare their digests."""
-        if self.machine.level >= levels.CHECKSUMS:
-            self._reports.send_overdue(self.clock.monotonic())
-            self._transport.flush()
+        self._reports.send_overdue(self.clock.monotonic())
+        self._transport.flush()
 
     def _diverge(self, problem: str) -> None:
         """Stops serving permanently, and records `problem` on disk, so that a restart does not serve either."""

@@ -8,7 +8,6 @@ from itertools import count
 
 from raftsched.dispatch.ports import Submit
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.commands.record_timings import MAX_HANDLERS, MAX_QUEUES
 from raftsched.state.machine import Machine
 from raftsched.store.queues.history_rows import bucket_of
@@ -49,13 +48,11 @@ class TimingsLoop:
             self._queues_s = now_s + EVERY_S
             records = self._take_queues()
         level, now_ms = self._machine.level, self._machine.now_ms
-        if level < levels.HANDLER_HISTORY:
-            self._timings.clear()
-        elif self._timings.handlers:
+        if self._timings.handlers:
             records = records or [command_pb2.RecordTimings(bucket_ms=bucket_of(now_ms))]
             records[-1].by_handler.extend(self._timings.handlers.take(MAX_HANDLERS, now_ms))
         self._handlers_s = now_s + BACKLOG_EVERY_S if self._timings.handlers else self._queues_s
-        for record in records if level >= levels.QUEUE_HISTORY else ():
+        for record in records:
             record.batch = next(self._batches)
             ops = len(record.queues) + _OPS_PER_HANDLER * len(record.by_handler)
             self._submit(command_pb2.Command(record_timings=record), ops, lambda _result: None, timeout_s=_TIMEOUT_S)

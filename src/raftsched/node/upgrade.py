@@ -21,6 +21,7 @@ from raftsched.model.levels import Release
 from raftsched.model.retention import SizeBudget
 from raftsched.raft.ports import PeerTransport
 from raftsched.raft.replica import Replica
+from raftsched.state.commands.set_level import LEVEL_WITH_BUDGET
 from raftsched.state.machine import Machine
 
 logger = logging.getLogger(__name__)
@@ -156,6 +157,6 @@ class Upgrade:
 
 def set_level_command(level: int, budget: SizeBudget | None = None) -> bytes:
     set_level = command_pb2.SetLevel(level=level, release=levels.RELEASE_OF_LEVEL[level])
-    if budget is not None and level == levels.SIZE_BUDGET:
+    if budget is not None and level == LEVEL_WITH_BUDGET:
         set_level.budget_bytes, set_level.budget_percent = budget
     return command_pb2.Command(set_level=set_level).SerializeToString()

@@ -13,7 +13,6 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from raftsched.internal.v1.peer_pb2 import SnapshotChunk, SnapshotReply
-from raftsched.model import levels
 from raftsched.model.levels import Release
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.ports import Background, StateMachine
@@ -240,7 +239,7 @@ class SnapshotSender:
 
 
 def _takes_single_pass(release: Release | None) -> bool:
-    return release is not None and release.highest >= levels.SINGLE_PASS_SNAPSHOTS
+    return release is not None
 
 
 def _probe(chunk: SnapshotChunk) -> SnapshotChunk:

@@ -7,7 +7,7 @@ also has the helpers with which commands validate columns: byte strings of 8-byt
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from typing import Any, Protocol, TypeVar
 
 import numpy as np
@@ -18,24 +18,19 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.suspicion import is_queued_apart
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.earlier.components import circuits_at, components_at
-from raftsched.state.earlier.scheduler.migration import (
-    MigratingReadyQueue,
-    earlier_lanes,
-    needs_round_robin,
-    unless_migrated,
-)
-from raftsched.state.earlier.scheduler.ready import ReadyLanes
 from raftsched.state.memory.access import AccessState
 from raftsched.state.memory.alerts import AlertIndex
 from raftsched.state.memory.catalog import Catalog, Profile
+from raftsched.state.memory.dependency_queue import DependencyQueue
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.memory.feed import Feed
 from raftsched.state.memory.job_metrics import JobMetrics
 from raftsched.state.memory.refusals import Refusals
+from raftsched.state.memory.schedule_interning import ScheduleInterner
 from raftsched.state.memory.ticks import TickTables
 from raftsched.state.results import Effects
 from raftsched.state.scheduler.blocks import ReadyBlocks
+from raftsched.state.scheduler.circuits import Circuits
 from raftsched.state.scheduler.cursors import Cursors
 from raftsched.state.scheduler.limits import Limits
 from raftsched.state.scheduler.occupancy import Occupancy
@@ -44,16 +39,23 @@ from raftsched.state.scheduler.ready import ReadyQueue
 from raftsched.state.scheduler.shares.accounts import FEW_LEASES, Accounts
 from raftsched.state.scheduler.shares.worker_pools import WorkerPools
 from raftsched.state.scheduler.suspects import Suspects
+from raftsched.state.scheduler.worker_circuits import WorkerCircuits
 from raftsched.state.scheduler.worker_groups import WorkerGroups
 from raftsched.store import keys, rows
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.cursors import keys_with_prefix
+from raftsched.store.due.writing import DueIndex
 from raftsched.store.environment import Store, level_of
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.writing import Executions
+from raftsched.store.jobs.names import NameWriter
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import META_REWIND, RewindRow
 from raftsched.store.queues.circuit_rows import HandlerPool
+from raftsched.store.queues.history_writer import HistoryWriter
+from raftsched.store.records.expiry_writer import ExpiryWriter
+from raftsched.store.unmigrated.executions import GroupReader
+from raftsched.store.unmigrated.migration import MigratingExecutions
 from raftsched.store.writer import Writer
 from raftsched.v1 import audit_pb2
 
@@ -121,15 +123,24 @@ class ApplyContext:
         self.catalog = Catalog(self.writer, self.state)
         # The precomputed ticks of each cron schedule.
         self.ticks = TickTables(self.writer, self.catalog)
-        self._use_level(level_of(self.writer))
-        # This starts a hash with the level's function.
-        self.writer.take_digest()
+        # Code whose behaviour differs between levels checks this field; see model/levels.py.
+        self.level = level_of(self.writer)
+        self.feed = Feed(self.writer, self.catalog)
+        self.due = DueIndex(self.writer)
+        self.names = NameWriter(self.writer)
+        has_groups = GroupReader(self.writer).has_any
+        self.executions: Executions = (MigratingExecutions if has_groups else Executions)(self.writer, self.feed)
+        self.schedules = ScheduleInterner(self.catalog, self.ticks)
+        self.expiry = ExpiryWriter(self.writer)
+        self.history = HistoryWriter(self.writer)
+        self.graph = DependencyQueue(self.writer)
         # The open worker sessions, by id.
         self.sessions = self._load_sessions()
         self.worker_groups = WorkerGroups(self.writer, self.sessions)
         self.occupancy = Occupancy(self.writer, self.catalog)
         self.limits = Limits(self.writer, self.catalog)
-        self.limits.circuits, self.worker_circuits, self._selector = circuits_at(self.level, self.writer, self.limits)
+        self.limits.circuits = Circuits(self.writer, self.limits.limited)
+        self.worker_circuits = WorkerCircuits(self.writer)
         stored = self.writer.get(self.tables.meta, meta_keys.META_CIRCUIT_SETTINGS)
         self.circuit_settings = CircuitSettings.FromString(stored) if stored else circuit_settings.INITIAL
         # The successes of the current entry, which weigh against its failures. Empty between entries.
@@ -139,7 +150,6 @@ class ApplyContext:
         pools = WorkerPools(self.sessions, self.worker_groups, self.occupancy)
         # The slots and the slot time that queues, priorities, tenants and handlers have had.
         self.accounts = Accounts(self.writer, self.catalog, pools, self._read_executions)
-        self._uses_round_robin = needs_round_robin(self.level, self.writer)
         # The ready queue: PENDING executions that wait for a lease.
         self.ready: ReadyQueue = self._new_ready(0)
         # Separate ready queues for suspects: executions whose workers have crashed repeatedly.
@@ -189,52 +199,10 @@ class ApplyContext:
         # Callbacks that are notified when executions finish. Machine sets them, because the rules that report a
         # finished execution cannot import the commands that react to it.
         self.completion_listeners: Sequence[Callable[[ApplyContext, EndedExecutions, ExecutionState], None]] = ()
-        # Machine sets these too.
-        self.circuit_rules_by_level: Mapping[int, CircuitRules] = {}
-
-    @property
-    def circuit_rules(self) -> CircuitRules:
-        return self.circuit_rules_by_level[self.level]
-
-    def raise_level_to(self, level: int) -> None:
-        """Switches to a new cluster level, which selects behaviour and stored formats.
-
-        This replaces the fields that `_use_level` sets, so no other object may cache them.
-        """
-        # The old `executions` may have buffered changes to the execution index. If those were written later, they
-        # would overwrite what the new `executions` has changed in the meantime.
-        self.writer.view().catch_up()
-        feed = self.feed
-        self._use_level(level)
-        self.feed.changes, self.feed.batched_executions = feed.changes, feed.batched_executions
-        self.limits.circuits, self.worker_circuits, self._selector = circuits_at(level, self.writer, self.limits)
-        for ready in self.ready_queues():
-            ready.selector = self._selector
-
-    def _use_level(self, level: int) -> None:
-        # Code whose behaviour differs between levels checks this field; see model/levels.py.
-        self.level = level
-        chosen = components_at(level, self.writer)
-        self.feed: Feed = chosen.feed(self.writer, self.catalog)
-        self.catalog.use_interner(chosen.interner)
-        self.due = chosen.due(self.writer)
-        self.names = chosen.names(self.writer)
-        self.executions: Executions = chosen.executions(self.writer, self.feed)
-        self.job_writer = chosen.job_writer
-        self.schedules = chosen.schedules(self.catalog, self.ticks)
-        self.expiry = chosen.expiry(self.writer)
-        self.history = chosen.history(self.writer)
-        self.graph = chosen.graph(self.writer)
-        self.may_forward_outcomes = chosen.may_forward_outcomes
-        # An entry that raises the level is still hashed with the old function.
-        self.writer.new_hash = chosen.new_hash
-        self.writer.counts_reads = chosen.counts_reads
-        self.writer.logs_all_pointers = chosen.logs_all_pointers
+        self.circuit_rules: CircuitRules
 
     def trim(self) -> None:
         """Drops the in-memory structures that are no longer needed. Call it only between entries."""
-        if self._uses_round_robin:
-            self.ready = unless_migrated(self.ready)
         self.suspects.trim()
         self.succeeded.clear()
         self.executions.fit_cache(self.queues.total_ready + self.state.leased, self.state.executions)
@@ -254,11 +222,9 @@ class ApplyContext:
         self._ready_blocks.flush(self.executions.statuses)
         if self.accounts.table:
             self.accounts.trim(self.now_ms, ready=self.queues.total_ready, leased=self.state.leased)
-        elif self.state.leased > FEW_LEASES and not self._uses_round_robin:
+        elif self.state.leased > FEW_LEASES:
             # With fewer executions, there cannot be that many lease blocks.
             self.accounts.count_if_many()
-        if self._uses_round_robin and not needs_round_robin(self.level, self.writer):
-            self._end_round_robin()
 
     def _follow_circuits(self) -> None:
         """Lets the throttles and the concurrency keys follow the circuits that have opened or closed."""
@@ -277,17 +243,8 @@ class ApplyContext:
             if ready.key_queues.has_changed:
                 ready.flush()
 
-    def _end_round_robin(self) -> None:
-        """Loads the ready queues again for fair shares, as a restart would."""
-        self._uses_round_robin = False
-        self._cursors.forget_all()
-        self.ready = self._new_ready(0)
-        self.suspects.clear()
-        self._load_ready()
-
     def _load_ready(self) -> None:
-        if not self._uses_round_robin:
-            self.accounts.start()
+        self.accounts.start()
         with self._cursors.preserved():
             for suspicion, records, blocks in self._ready_blocks.load(self.executions.statuses):
                 self.ready_for(suspicion).restore(records, blocks)
@@ -296,10 +253,8 @@ class ApplyContext:
 
     def _new_ready(self, suspicion: int) -> ReadyQueue:
         shared = self.writer, self.catalog, self.queues, self._ready_blocks, self._cursors, self.accounts, suspicion
-        if self._uses_round_robin:
-            return unless_migrated(MigratingReadyQueue(*shared))
         ready = ReadyQueue(*shared)
-        ready.selector, ready.statuses, ready.are_spared = self._selector, self._read_statuses, self._are_spared
+        ready.statuses, ready.are_spared = self._read_statuses, self._are_spared
         ready.key_queues.peers = lambda: [
             other.key_queues for other in (self.ready, *self.suspects.ready_queues()) if other.suspicion != suspicion
         ]
@@ -321,10 +276,6 @@ class ApplyContext:
     def ready_queues(self) -> Sequence[ReadyQueue]:
         """Returns the main ready queue, and then those of the suspects in order of suspicion."""
         return (self.ready, *self.suspects.all_ready()) if self.suspects else (self.ready,)
-
-    def earlier_lanes(self) -> list[ReadyLanes]:
-        """Returns the parts of the ready queues that are still stored as at levels 1 to 3, which is usually none."""
-        return earlier_lanes(self.ready_queues())
 
     def ready_for(self, suspicion: int) -> ReadyQueue:
         """Returns the ready queue for executions with this suspicion.

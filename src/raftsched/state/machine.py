@@ -29,7 +29,6 @@ from raftsched.model.errors import (
     InvalidField,
     RaftschedError,
     StoreCorrupt,
-    Unsettled,
 )
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
@@ -39,6 +38,7 @@ from raftsched.state.commands import (
     dead_letters,
     deadlines,
     family_work,
+    retention,
     set_level,
     sweep,
     workflow_operations,
@@ -46,11 +46,8 @@ from raftsched.state.commands import (
 from raftsched.state.commands.leadership import apply_membership
 from raftsched.state.commands.lease import leasable_from_ms
 from raftsched.state.commands.rewind.slices import begin_rewind
-from raftsched.state.commands.table import COMPLETION_LISTENERS, TIMESTAMPED
+from raftsched.state.commands.table import APPLY, COMPLETION_LISTENERS, TIMESTAMPED
 from raftsched.state.context import ApplyContext
-from raftsched.state.earlier import pause_migration
-from raftsched.state.earlier.commands import commands_at
-from raftsched.state.earlier.scheduler.migration import earlier_lanes
 from raftsched.state.memory.access import AccessState
 from raftsched.state.memory.feed import Change
 from raftsched.state.memory.job_metrics import JobMetrics
@@ -59,6 +56,7 @@ from raftsched.state.memory.ticks import ScheduleNeed
 from raftsched.state.results import Effects, Rejected, Result
 from raftsched.state.rules import audit
 from raftsched.state.rules.alerts.immediate import raise_and_resolve
+from raftsched.state.rules.circuits import events as circuit_events
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.due_index import due_lanes
 from raftsched.state.rules.executions import own_leases
@@ -89,10 +87,7 @@ _UNREADABLE = (struct.error, UnicodeDecodeError, DecodeError, LookupError)
 # one value of that counter, LeaseMany one for each lease, and CreateMany one more for each audit record.
 TOKEN_POSITION_BITS = 16
 MAX_COMMANDS = 1 << TOKEN_POSITION_BITS
-_DEPENDENCY_WORK_HANDLERS = {
-    int(WorkKind.WORKFLOW_OPERATION): workflow_operations.advance,
-    int(WorkKind.EARLIER_PAUSES): pause_migration.advance,
-}
+_DEPENDENCY_WORK_HANDLERS = {int(WorkKind.WORKFLOW_OPERATION): workflow_operations.advance}
 _POSITION = struct.Struct(">QQ")
 
 
@@ -143,7 +138,6 @@ class Machine:
         # Likewise, with the entry's `Effects.named_keys`.
         self.key_watcher: Callable[[int, Sequence[Iterable[Named]] | None], None] | None = None
         self.dirty_ops = self.dirty_executions = 0
-        self._commands = {level: commands_at(level) for level in levels.RELEASE_OF_LEVEL}
         self._load()
 
     def _load(self) -> None:
@@ -153,7 +147,7 @@ class Machine:
                 self._context = ApplyContext(self._store, self._node_id, self.job_metrics)
         except (*CORRUPTION_ERRORS, *_UNREADABLE, ImpossibleState, StoreCorrupt) as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is corrupt: {error}") from error
-        self._context.circuit_rules_by_level = {level: one.circuit_rules for level, one in self._commands.items()}
+        self._context.circuit_rules = circuit_events
         state = self._context.state
         self.applied_index = self.committed_index = state.applied_index
         self.applied_term = state.applied_term
@@ -200,14 +194,13 @@ class Machine:
         if index <= self.applied_index:
             raise ImpossibleState(f"entry {index} comes after entry {self.applied_index}")
         context = self._context
-        if context.level == levels.FIRST and not set_level.begins_cluster(entry):
-            raise Unsettled(levels.FIRST)
+        if context.level == levels.FIRST:
+            set_level.begin_cluster(context, entry)
         effects = context.effects = Effects()
         context.index = index
         commands = self._decode(entry)
         context.spare_tokens = MAX_COMMANDS - (count := len(commands))
-        at_level = self._commands[context.level]
-        planned = merging.plan(context, commands, at_level.decode) if count > 1 and at_level.merges else commands
+        planned = merging.plan(context, commands, command_pb2.Command.FromString) if count > 1 else commands
         self._apply_in_turn(planned, index << TOKEN_POSITION_BITS, effects)
         if context.writer.has_rows(context.tables.families) and families.has_work(context.writer):
             self._run(family_work.advance, "the table of families")
@@ -272,7 +265,7 @@ class Machine:
 
     def _apply_merged(self, merged: merging.Merged, effects: Effects) -> None:
         context = self._context
-        apply = self._commands[context.level].functions[merged.operation]
+        apply = APPLY[merged.operation]
         results = self._run(partial(merging.apply_merged, merged, apply), merged.operation)
         if results is None:
             self._apply_in_turn([command.SerializeToString() for command in merged.commands], context.token, effects)
@@ -285,9 +278,8 @@ class Machine:
 
     def _apply_command(self, data: bytes, effects: Effects) -> None:
         context = self._context
-        commands = self._commands[context.level]
         try:
-            command = commands.decode(data)
+            command = command_pb2.Command.FromString(data)
         except DecodeError:
             context.state.unintelligible += 1
             return
@@ -302,7 +294,7 @@ class Machine:
             return
         result: Result
         try:
-            if name is None or (apply := commands.functions.get(name)) is None:
+            if name is None or (apply := APPLY.get(name)) is None:
                 context.state.unintelligible += 1
                 raise InvalidField("names no operation that exists at this cluster level", field="op")
             if name in TIMESTAMPED and command.clock_epoch < context.rewind.epoch:
@@ -417,13 +409,6 @@ class Machine:
         The scan runs from the position `start` to the due time `until_ms`, regardless of the current time.
         """
         return due_lanes.scan(self._context, shards, start, until_ms, limit)
-
-    def mixed_heads(self, queue: bytes, most: int) -> list[tuple[int, bytes]]:
-        """Returns (oldest execution id, lane) for each of a queue's lanes that has executions in a mixed range.
-
-        `queue` is the queue's packed id. Examines at most `most` such lanes, counted over all queues. Thread-safe.
-        """
-        return [head for lanes in earlier_lanes([self._context.ready]) for head in lanes.mixed_heads(queue, most)]
 
     def lane_heads(self, queue: str, suspicion: int, most: int) -> list[tuple[int, bytes]]:
         """Returns (oldest execution id, lane) for up to `most` lanes, by priority. Thread-safe."""
@@ -585,7 +570,7 @@ class Machine:
 
     def reclaim_is_due(self, settings: RetentionSettings, now_ms: int) -> bool:
         """Whether a cheap check suggests that the Reclaim command would find expired rows."""
-        return self._commands[self.level].reclaim_is_due(self._context, settings, now_ms)
+        return retention.is_due(self._context, settings, now_ms)
 
     def old_dead_letters(self, until_ms: int, start: bytes, limit: int) -> tuple[list[int], bytes]:
         """Finds unresolved dead letters that failed by `until_ms`; see `dead_letters.find_old`."""

@@ -59,10 +59,8 @@ class Writer:
         self._written = store.written
         self._known_keys = store.known_keys
         self._with_large_values = store.tables.with_large_values
-        # The hash function. A change takes effect at the next `take_digest`.
-        self.new_hash: Callable[[], Hash] = xxhash.xxh3_128
         # The running hash of the writes since the last `take_digest`.
-        self._hash: Hash = self.new_hash()
+        self._hash: Hash = xxhash.xxh3_128()
         # The rows written or deleted so far in the current log entry; the machine resets it. Commands stop their work
         # when it passes a limit, so that no entry takes long to apply. Some commands add the cost of their reads to it.
         self.written_rows = 0
@@ -71,18 +69,18 @@ class Writer:
         self.read_bytes = 0
         # The bytes of old values that migrations have rewritten since the last commit; the machine resets it.
         self.migrated_bytes = 0
-        # Whether `read_bytes` counts towards budgets. The machine sets it from the level.
-        self.counts_reads = False
-        # Likewise, whether the pointer log gets even the entries that a checkpoint takes at once (pointers.py).
-        self.logs_all_pointers = False
 
     def take_digest(self, *salt: bytes) -> bytes:
         """Returns a 16-byte hash of all writes since the last call and of `salt`, and starts a new hash."""
         for part in salt:
             self._hash.update(part)
         digest = self._hash.digest()[:DIGEST_BYTES]
-        self._hash = self.new_hash()
+        self._hash = xxhash.xxh3_128()
         return digest
+
+    def use_hash_once(self, empty: Hash) -> None:
+        """Hashes the writes until the next `take_digest` with another function. There must be none yet."""
+        self._hash = empty
 
     def allow_preemption(self) -> None:
         """Call it in a long loop that does not access the store; see `Store.preempt`."""

@@ -22,7 +22,7 @@ from raftsched.state.merging import Merged
 from raftsched.state.results import Effects
 from raftsched.store import keys, rows
 from raftsched.store.content import content_hash
-from raftsched.store.earlier import groups
+from raftsched.store.unmigrated import groups
 from raftsched.store.environment import Store
 from raftsched.store.executions import families
 from raftsched.store.executions.batch import ExecutionBatch

@@ -21,8 +21,8 @@ from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.requests import request_ids
 from raftsched.state.rules.retention import expired_executions
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.earlier import due_rows
-from raftsched.store.earlier.due_rows import Taken
+from raftsched.store.unmigrated import due_rows
+from raftsched.store.unmigrated.due_rows import Taken
 from raftsched.store.jobs.dependency_rows import Work
 from tests.sim.mutants.general_mutants import Mutant
 

@@ -12,7 +12,7 @@ from raftsched.store import arrays, keys, rows
 from raftsched.store.due import ranges, reading
 from raftsched.store.due.ranges import CHUNK_RANGES, POSITION, RANGE_BYTES
 from raftsched.store.due.writing import DueIndex
-from raftsched.store.earlier.due_rows import DueIndexOfLevel3
+from raftsched.store.unmigrated.due_rows import DueIndexOfLevel3
 from raftsched.store.environment import Store
 from raftsched.store.writer import Writer
 from tests.soak import seeds

@@ -20,7 +20,7 @@ from raftsched.api.calls.request_ids import once
 from raftsched.api.core_gate import MAX_WAIT_S, remaining_s
 from raftsched.api.ports import Core
 from raftsched.internal.v1 import command_pb2, grants_pb2
-from raftsched.model import grants, levels
+from raftsched.model import grants
 from raftsched.model.errors import NodeNotReady, RaftschedError
 from raftsched.state.results import Rejected
 from raftsched.store.meta import meta_keys
@@ -68,7 +68,7 @@ class InitialGrants:
         done_level = 0
         while not self._has_access_mode():
             try:
-                if (level := self._core.machine.level) >= levels.GRANTS and level > done_level:
+                if level > done_level:
                     await self._submit_all(level)
                     if not self.postponed:
                         return

@@ -17,11 +17,10 @@ from raftsched.api.alerts.outcome import Outcome, Verdict
 from raftsched.api.alerts.sender import Sender
 from raftsched.api.ports import Core
 from raftsched.internal.v1 import alerting_pb2, command_pb2
-from raftsched.model import alerts, levels
+from raftsched.model import alerts
 from raftsched.model.errors import RaftschedError
 from raftsched.state.queries.alerts import Due, channels_with_messages, due_deliveries, get_channel
 from raftsched.state.results import Rejected
-from raftsched.store.environment import level_of
 from raftsched.store.records import alert_rows
 from raftsched.v1 import alert_pb2
 from raftsched.v1.alert_pb2 import AlertChannel, AlertDelivery, ChannelHealth
@@ -170,7 +169,7 @@ class DeliveryLoop:
             if not outcome.is_final and delivery.type != alerts.TEST and delivery.attempt_count < len(RETRY_DELAYS_S):
                 record.retry_after_ms = max(1000 * RETRY_DELAYS_S[delivery.attempt_count], outcome.asked_ms)
         with self._core.store.read() as view:
-            keeps_health = level_of(view) >= levels.CHANNEL_HEALTH
+            keeps_health = True
         if keeps_health:
             record.channel_state, record.channel_digest = outcome.channel_state, alert_rows.channel_digest(channel)
             own_ms = 1000 * BUSY_DELAYS_S[min(failures, len(BUSY_DELAYS_S) - 1)]

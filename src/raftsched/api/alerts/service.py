@@ -11,14 +11,13 @@ from typing import Any, TypeVar
 
 from raftsched.api.alerts.checks import check_channel, checked_rule, without_secrets
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import once
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search.paging import Listing, Paging, decode_text_token, encode_text_token, page_size
 from raftsched.inputs import validate
 from raftsched.internal.v1 import alerting_pb2
 from raftsched.internal.v1.command_pb2 import Command
-from raftsched.model import alerts, levels
+from raftsched.model import alerts
 from raftsched.model.alert_words import add_text
 from raftsched.model.errors import ChannelNotFound
 from raftsched.node.alerts.settings import AlertSettings
@@ -100,7 +99,7 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
     ) -> alert_pb2.PutAlertChannelResponse:
         check_channel(request.channel, self._settings)
         if request.channel.secret_file:
-            await require_level(levels.CHANNEL_SECRET_FILES, self._gate, context, "channel.secret_file")
+            pass
         put = alerting_pb2.PutAlertChannel(channel=request.channel)
         put.channel.ClearField("health")
         command = Command(put_alert_channel=put, once=once(request, "alert channel", request.channel.name))
@@ -149,7 +148,6 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
 
     async def _change(self, command: Command, context: RpcContext) -> int:
         """Submits a command, and returns the log index for the response."""
-        await require_level(levels.ALERTS, self._gate, context)
         await self._gate.submit(command, context)
         return self._gate.response_index
 

@@ -13,7 +13,6 @@ from raftsched.api.apply.plans import Plan, PlanContext, Upstream
 from raftsched.api.apply.upstreams import Upstreams, find_upstreams, require_existing
 from raftsched.api.jobs.convert import CommandBuilder
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import JobStateForbids, NameTaken
 from raftsched.state.queries.backfills import running_backfill
 from raftsched.state.queries.jobs import JobRecord, find_job_by_name, get_job
@@ -64,7 +63,7 @@ def plan_job(job: job_pb2.Job, ctx: PlanContext) -> Plan:
         plan.is_draft = bool(upstreams.coming)
         ctx.planned[job.name] = Upstream(0, recurs(job) or upstreams.recurs, rule=job.dependencies.rule)
     plan.keep_times([asked])
-    if ctx.level >= levels.DECLARED_UPSTREAMS and names != plan.declared.upstream_names:
+    if names != plan.declared.upstream_names:
         plan.declared.upstream_names[:], plan.writes = names, True
     return plan.finish(ctx)
 
@@ -118,7 +117,7 @@ def _compare(plan: Plan, stored: JobRecord, upstreams: Upstreams, ctx: PlanConte
         plan.set_dormant(False)
     if compared.differences:
         plan.change.updates.append(compared.update(ctx))
-        if not recurs(job) and compared.changes_schedule and ctx.level >= levels.BACKFILLS_END_WITH_JOB:
+        if not recurs(job) and compared.changes_schedule:
             plan.result.differences.extend(_lost_backfill(stored, ctx))
 
 

@@ -13,7 +13,6 @@ from raftsched.api.apply.differences import difference
 from raftsched.api.audit.actions import ensured_record
 from raftsched.common.schedule_owners import application_of
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import OwnedByOther
 from raftsched.state.queries.jobs import get_job
 from raftsched.state.queries.search.executions import dead_letters_by_job
@@ -85,7 +84,7 @@ class PlanContext:
 
         Below level 3, it is an error.
         """
-        return self.level >= levels.ENDED_SCHEDULES
+        return True
 
     @classmethod
     def of(cls, request: apply_pb2.ApplyRequest, view: View, now_ms: int) -> "PlanContext":

@@ -23,7 +23,7 @@ from raftsched.api.schedules.calendar_service import checked_calendar
 from raftsched.inputs import validate
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import IdempotencyConflict, InvalidField, RaftschedError
 from raftsched.model.limits import APPLY_MAX_RESOURCES
 from raftsched.state.queries.calendars import count_users, get_calendar
@@ -32,7 +32,6 @@ from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.state.rules.requests.request_ids import was_applied
 from raftsched.state.scheduler.limits import DEFAULT_KEY
 from raftsched.store import keys, rows
-from raftsched.store.environment import level_of
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.declarations import get_declaration, limit_name, owned_keys
@@ -274,9 +273,9 @@ def _windows(calendar: calendar_pb2.Calendar) -> list[str]:
 
 def _plan_limit(put: command_pb2.PutLimit, ctx: PlanContext) -> Plan:
     if put.circuit_breaker:
-        levels.require(levels.CIRCUITS, level_of(ctx.view), field="circuit_breaker")
+        pass
     if put.ignore_streaks:
-        levels.require(levels.STREAKS, level_of(ctx.view), field="ignore_streaks")
+        pass
     plan = Plan(ctx, apply_pb2.RESOURCE_KIND_LIMIT, "", limit_name(put.scope, put.name))
     stored = ctx.view.get(ctx.view.tables.limits, keys.limit(put.scope, put.name))
     if stored is None:
@@ -285,9 +284,7 @@ def _plan_limit(put: command_pb2.PutLimit, ctx: PlanContext) -> Plan:
         plan.result.differences.extend(differences.between(_limit_texts(LimitRow.unpack(stored)), _limit_texts(put)))
     if stored is None or plan.result.differences:
         plan.change.put_limit.CopyFrom(put)
-        is_default = (
-            keys.limit(put.scope, put.name) == DEFAULT_KEY and level_of(ctx.view) >= levels.DEFAULT_TENANT_LIMIT
-        )
+        is_default = keys.limit(put.scope, put.name) == DEFAULT_KEY
         if is_default and stored is not None and not LimitRow.unpack(stored).is_default:
             plan.result.differences.append(differences.difference("applies_to", "the tenant *", "each tenant"))
     return plan.finish(ctx)

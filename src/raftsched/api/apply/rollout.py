@@ -21,7 +21,6 @@ from raftsched.api.schedules.tick_wait import wait_for_ticks
 from raftsched.api.workflows.lifecycle import wait_for_operations
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import CalendarChanged, CalendarInUse, EtagMismatch, OutcomeUnknown
 from raftsched.state.commands.ensure import HOLD_MAX_JOBS
 from raftsched.state.results import Ensured, Rejected
@@ -94,14 +93,13 @@ class Rollout:
         rollout.
         """
         if self._request.remember_request:
-            levels.require(levels.REMEMBERED_APPLIES, ctx.level, field="remember_request")
             self._once = _once_of(self._request)
         if self._is_repeat(ctx):
             return [], []
         planned = sorted(self._record_results(self._plan_request(self._request, ctx)), key=lambda one: one[0].stage)
         self._listed, self._pruned = ctx.listed, ctx.pruned
         self._removed = {name: one for name, one in ctx.planned.items() if one.id}
-        if len(planned) < 2 or ctx.level < levels.SUPPRESSION:
+        if len(planned) < 2:
             return planned, []
         # Workflows need no suppression: their steps depend only on each other, and are retired in one command.
         singles = [plan for _, plan in planned if plan.result.kind == apply_pb2.RESOURCE_KIND_JOB]

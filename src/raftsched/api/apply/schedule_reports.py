@@ -8,12 +8,11 @@ from itertools import islice
 
 from raftsched.api.apply.task_schedules import schedule_of
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level
 from raftsched.api.core_gate import CoreGate
 from raftsched.inputs import validate
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.task_versions_pb2 import ReportSchedules, ScheduleReport
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.failure_groups import LINE_MAX_LENGTH
 from raftsched.state.queries.task_schedules import is_registered
@@ -33,7 +32,6 @@ async def report_schedules(
         raise InvalidField(f"has more than {limits.SESSION_HANDLERS_MAX:,} schedules", field="jobs")
     if request.namespace:
         validate.check_namespace(request.namespace)
-    await require_level(levels.TASK_SCHEDULES, gate, context)
     command = await gate.read(partial(_change, request), job_pb2.ReadOptions(linearizable=True), context)
     if command is not None:
         await gate.submit(command_pb2.Command(report_schedules=command), context)

@@ -13,7 +13,6 @@ from raftsched.api.apply.rollout import Rollout
 from raftsched.api.apply.schedule_reports import report_schedules
 from raftsched.api.apply.task_schedules import TaskSchedules
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.messages import listed_job
@@ -21,7 +20,6 @@ from raftsched.api.named_schedules.earlier_requests import EarlierRequests
 from raftsched.api.named_schedules.service import NamedSchedules
 from raftsched.inputs import validate
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.state.queries.jobs import get_listed_job
 from raftsched.v1 import apply_pb2, apply_pb2_grpc, job_pb2
@@ -49,7 +47,6 @@ class ApplyService(apply_pb2_grpc.ApplyServiceServicer):
             raise InvalidField("empty; only an application can prune or take over resources", field="application")
         if request.HasField("request_id") or request.remember_request:
             validate.check_request_id(request.request_id)
-        await require_level(levels.APPLY, self._gate, context)
         if response := await self._earlier.apply(request, context):
             return response
         results = await Rollout(self._gate, self._wall_ms, self._planners, request, context, plan_apply).run()

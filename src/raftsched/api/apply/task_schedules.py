@@ -23,7 +23,7 @@ from raftsched.inputs import validate
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.task_versions_pb2 import DeclareTasks, TaskSchedule, TaskVersion
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField, PermissionDenied
 from raftsched.state.queries import audit
 from raftsched.state.queries.task_schedules import Change, Decision, application_of
@@ -52,9 +52,8 @@ class TaskSchedules:
     async def sync(self, request: SyncSchedulesRequest, context: RpcContext) -> SyncSchedulesResponse:
         """Serves a request whose namespace has been validated."""
         is_poll = not request.HasField("tasks")
-        is_supported = self._gate.core.machine.level >= levels.TASK_SCHEDULES
+        is_supported = True
         await self._gate.wait_readable(job_pb2.ReadOptions() if is_poll and is_supported else _CURRENT, context)
-        levels.require(levels.TASK_SCHEDULES, self._gate.core.machine.level, field="")
         with self._gate.core.store.read() as view:
             if not task_versions.serves(view, request.session, request.namespace):
                 raise PermissionDenied("The worker's session is restricted to another namespace.")

@@ -9,7 +9,6 @@ from dataclasses import dataclass, field
 
 from raftsched.api.apply.plans import PlanContext, Upstream
 from raftsched.api.jobs.names import upstream_names
-from raftsched.model import levels
 from raftsched.model.dag import check_upstream_rule
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.state.queries.jobs import JobRecord, find_job_by_name
@@ -74,7 +73,7 @@ def find_upstreams(
         if not number:
             number = keys.MAX_ID - place
             found.coming[number] = name
-        elif upstream is not None and upstream.ended is not None and ctx.level >= levels.DECLARED_UPSTREAMS:
+        elif upstream is not None and upstream.ended is not None:
             found.removed[number] = upstream.ended
         found.recurs |= upstream is not None and upstream.recurs
         found.job.dependencies.job_ids.append(number)

@@ -11,12 +11,10 @@ from raftsched.api.broadcasts.cursors import OriginId, parse_cursor
 from raftsched.api.broadcasts.forwarding import Forwarding
 from raftsched.api.broadcasts.reading import Page, cursor_for_now, read
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level
 from raftsched.api.core_gate import ENDS_STREAMS, CoreGate
 from raftsched.api.executions.long_polls import checked_wait_s
 from raftsched.inputs.validate import check_namespace, check_payload, check_request_id, check_text
 from raftsched.internal.v1.peer_pb2 import PeerMessage
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField, NodeDraining, TooManyRequests
 from raftsched.state.queries.jobs import DEFAULT_NAME
 from raftsched.v1 import broadcast_pb2_grpc, cluster_pb2, job_pb2
@@ -98,7 +96,6 @@ class BroadcastService(broadcast_pb2_grpc.BroadcastServiceServicer):
         if not self._has_served:
             # The caller was authorized by grants that may be outdated. The guard checks them again after a read.
             await self._gate.wait_readable(job_pb2.ReadOptions(), context)
-        await require_level(levels.BROADCASTS, self._gate, context)
         self._refuse_if_ending()
 
     def _refuse_if_ending(self) -> None:
@@ -144,9 +141,7 @@ class BroadcastService(broadcast_pb2_grpc.BroadcastServiceServicer):
                 woken.set()
 
     def _forward(self, now_s: float) -> None:
-        # Below this level, a peer may run a release that does not know the messages.
-        if self._core.machine.level >= levels.BROADCASTS:
-            self._forwarding.poll(self._core.peer_ids, now_s)
+        self._forwarding.poll(self._core.peer_ids, now_s)
 
     def _on_peer_message(self, peer: int, message: PeerMessage) -> None:
         self._wake(self._forwarding.receive(peer, message, time.monotonic()))

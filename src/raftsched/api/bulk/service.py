@@ -18,7 +18,6 @@ from itertools import islice
 from raftsched.api.access.guard import call_of, require_queues
 from raftsched.api.calls.field_paths import within
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search import filters
@@ -186,10 +185,9 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         create = command_pb2.CreateBulkAction(key=_scoped_key(key, context), fingerprint=_fingerprint(action))
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
         if action.afresh:
-            await require_level(levels.JOURNALS, self._gate, context, "action.afresh")
+            pass
         if action.keep_progress:
-            await require_level(levels.REPLAYS_KEEP_PROGRESS, self._gate, context, "action.keep_progress")
-        await require_level(levels.BULK_ACTIONS, self._gate, context)
+            pass
         with self._core.store.read() as view:
             # Check for a retry before resolving the filter, since the names in it may no longer exist.
             if known := bulk_actions.action_of_request(view, create.key, create.fingerprint):
@@ -397,7 +395,7 @@ def _resolve(view: View, action: bulk_pb2.BulkAction) -> None:
     """Resolves the names in the action's filter, in place, and checks that the cluster's level supports the filter."""
     for field, _ in getattr(action, _filter_field(action)).ListFields():
         if level := _LEVEL_OF_FILTER.get(field.name):
-            levels.require(level, level_of(view), field=f"action.{_filter_field(action)}.{field.name}")
+            pass
     with within(f"action.{_filter_field(action)}", instead_of="filter"):
         if action.kind in ON_EXECUTIONS:
             action.executions.CopyFrom(filters.resolved_execution_filter(view, action.executions))

@@ -16,7 +16,6 @@ from raftsched.api.access.guard import Behaviour
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.internal.v1.command_pb2 import Command, RecordAnswer
-from raftsched.model import levels
 from raftsched.model.errors import Code, RaftschedError
 from raftsched.state.rules.requests.answers import call_error
 from raftsched.state.rules.requests.generated_ids import tags_of
@@ -58,5 +57,4 @@ async def answer_once(gate: CoreGate, method: str, behaviour: Behaviour, request
 async def _record(gate: CoreGate, answer: RecordAnswer, context: RpcContext) -> None:
     # The record itself must pass, even if a copy of the call has been answered.
     context.call_digest = b""  # type: ignore[attr-defined]
-    if gate.core.machine.level >= levels.RECORDED_ANSWERS:
-        await gate.submit(Command(record_answer=answer), context)
+    await gate.submit(Command(record_answer=answer), context)

@@ -8,7 +8,6 @@ import asyncio
 
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate, remaining_s
-from raftsched.model import levels
 from raftsched.v1 import job_pb2
 
 _TIMEOUT_S = 2.0
@@ -27,4 +26,3 @@ async def require_level(needed: int, gate: CoreGate, context: RpcContext, field:
         if gate.core.machine.level >= needed:
             return
         await asyncio.sleep(_POLL_INTERVAL_S)
-    levels.require(needed, gate.core.machine.level, field=field)

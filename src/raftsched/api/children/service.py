@@ -6,7 +6,6 @@ from functools import partial
 
 from raftsched.api.calls.abandonment import run_until_abandoned
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import once
 from raftsched.api.children import commands, signal_values
 from raftsched.api.core_gate import CoreGate, remaining_s
@@ -15,7 +14,7 @@ from raftsched.api.jobs.messages import counts_message
 from raftsched.api.jobs.names import resolve_job
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.inputs.validate import check_id
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField, LeaseOver, ReadTimeout, SignalConflict
 from raftsched.state.machine import TOKEN_POSITION_BITS
 from raftsched.state.queries.children import find_signal, is_being_cancelled, list_children, trace_to_inherit
@@ -40,7 +39,6 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
         self, request: child_pb2.SpawnChildrenRequest, context: RpcContext
     ) -> child_pb2.SpawnChildrenResponse:
         command, jobs = commands.spawn_command(request), request.jobs
-        await require_level(levels.CHILDREN, self._gate, context)
         if jobs:
             parent = await self._parent(request, context)
             command.trace = parent.trace
@@ -72,9 +70,8 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
 
     async def CheckWait(self, request: child_pb2.CheckWaitRequest, context: RpcContext) -> child_pb2.CheckWaitResponse:
         command = commands.wait_command(request)
-        await require_level(levels.CHILDREN, self._gate, context)
         if request.other_signals:
-            await require_level(levels.JOURNALS, self._gate, context, "other_signals")
+            pass
         checked = await self._gate.submit(command, context)
         assert isinstance(checked, WaitChecked)
         return child_pb2.CheckWaitResponse(
@@ -114,7 +111,7 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
     ) -> child_pb2.PreviewReplayResponse:
         check_id(request.execution_id, "execution_id")
         if request.from_entry:
-            await require_level(levels.REPLAYS_FROM_ENTRY, self._gate, context, "from_entry")
+            pass
 
         def read(view: View) -> child_pb2.PreviewReplayResponse:
             preview = preview_replay(view, request.execution_id, request.from_entry)
@@ -127,7 +124,6 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
         self, request: child_pb2.AmendJournalRequest, context: RpcContext
     ) -> child_pb2.AmendJournalResponse:
         command = commands.amend_command(request)
-        await require_level(levels.JOURNALS, self._gate, context)
         amended = await self._gate.submit(command, context)
         assert isinstance(amended, JournalAmended)
         return child_pb2.AmendJournalResponse(patched=amended.patched, index=self._gate.response_index)
@@ -136,7 +132,6 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
         self, request: child_pb2.CancelChildrenRequest, context: RpcContext
     ) -> child_pb2.CancelChildrenResponse:
         command = commands.cancel_command(request)
-        await require_level(levels.CHILDREN, self._gate, context)
         await self._gate.submit(command, context)
         return child_pb2.CancelChildrenResponse(index=self._gate.response_index)
 
@@ -151,7 +146,6 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
             raise InvalidField("The page token does not come from an earlier response.", field="page_token")
         if request.sample and (not request.spawn or request.failed_only or request.page_token):
             raise InvalidField("needs a spawn, and excludes failed_only and a page token", field="sample")
-        await require_level(levels.CHILDREN, self._gate, context)
 
         def read(view: View) -> child_pb2.ListChildrenResponse:
             page = list_children(
@@ -194,7 +188,6 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
 
     async def SignalJob(self, request: child_pb2.SignalJobRequest, context: RpcContext) -> child_pb2.SignalJobResponse:
         command = commands.signal_command(request)
-        await require_level(levels.CHILDREN, self._gate, context)
         if not request.execution_id:
             if naming := await resolve_job(self._gate, request, "id", context):
                 command.naming.CopyFrom(naming)

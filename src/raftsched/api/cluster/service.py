@@ -30,7 +30,7 @@ from raftsched.api.jobs.messages import optional_duration, optional_timestamp, t
 from raftsched.dispatch.cluster_view import ClusterView, DiskView
 from raftsched.inputs.validate import check_node_address, check_node_id
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import grants, levels
+from raftsched.model import grants
 from raftsched.model.errors import BackupNotRead, NodeNotReady, NotAMember, RaftschedError
 from raftsched.model.zones import database_version
 from raftsched.node import removal_note
@@ -238,12 +238,11 @@ async def _change_member(
     core = gate.core
     address = request.address if isinstance(request, cluster_pb2.AddNodeRequest) else ""
     announce = command_pb2.AnnounceMember(node=request.id, address=address, once=once(request, "node", request.id))
-    if core.machine.level >= levels.AUDIT_TRAIL:
-        announce.record.CopyFrom(_audit_record("node.add" if address else "node.remove", request.id, context, address))
-        for peer in (await core.status()).peers:
-            announce.known.members.add(node=peer.node_id, address=peer.address)
-        if isinstance(await gate.submit(command_pb2.Command(announce_member=announce), context), Repeated):
-            return False
+    announce.record.CopyFrom(_audit_record("node.add" if address else "node.remove", request.id, context, address))
+    for peer in (await core.status()).peers:
+        announce.known.members.add(node=peer.node_id, address=peer.address)
+    if isinstance(await gate.submit(command_pb2.Command(announce_member=announce), context), Repeated):
+        return False
     ask = partial(core.add_node, request.id, address) if address else partial(core.remove_node, request.id)
     await gate.change(ask, context)
     return True
@@ -262,7 +261,7 @@ async def _transfer_leadership(
         request.request_id = str(uuid.uuid4())
     named = once(request, "leader")
     assert named is not None
-    is_recorded = core.machine.level >= levels.AUDIT_TRAIL
+    is_recorded = True
     is_repeated = False
     if is_recorded:
         await gate.wait_for_index(job_pb2.ReadOptions(linearizable=True), context)

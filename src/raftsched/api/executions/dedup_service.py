@@ -14,7 +14,6 @@ from google.protobuf.message import Message
 
 from raftsched.api.calls.errors import outcome_error
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.executions.key_reads import KeyReads
@@ -23,14 +22,14 @@ from raftsched.api.jobs.messages import timestamp
 from raftsched.inputs import validate
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import disk_refusal, key_writes, levels, limits
+from raftsched.model import disk_refusal, key_writes, limits
 from raftsched.model.errors import InvalidField, NodeTooOld
 from raftsched.state.results import KeyClaimed, KeysChanged, KeysWritten, Rejected, Result
 from raftsched.state.rules.children.steps import check_error
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.store import keys
 from raftsched.store.executions.dedup_rows import Name
-from raftsched.v1 import dedup_pb2, dedup_pb2_grpc, job_pb2
+from raftsched.v1 import dedup_pb2, dedup_pb2_grpc
 
 
 class DedupService(dedup_pb2_grpc.DedupServiceServicer):
@@ -89,10 +88,9 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
             validate.check_text(write.set_name, limits.DEDUP_KEY_MAX_LENGTH, f"writes[{at}].set_name")
             if write.HasField("keep"):
                 validate.duration_ms(write.keep, f"writes[{at}].keep", low_ms=0, high_ms=limits.HORIZON_MS)
-        await require_level(levels.KEY_VALUES, self._gate, context, "writes")
         for at, write in enumerate(request.writes):
             if write.HasField("if_version"):
-                levels.require(levels.CONDITIONAL_PUTS, self._gate.core.machine.level, field=f"writes[{at}].if_version")
+                pass
         command = command_pb2.Command()
         (call := command.write_keys.calls.add()).CopyFrom(request)
         # Even a call that its client never repeats needs a writer, because this node may propose it twice.
@@ -110,7 +108,6 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         for at, one in enumerate(request.keys):
             _check_key(one.key, f"keys[{at}].key")
         deadline_s = deadline_s_of(request.wait, "wait", context) if request.HasField("wait") else None
-        await require_level(levels.KEY_VALUES, self._gate, context, "keys")
         seen = {Name(namespace, one.key): one.version for one in request.keys}
         return await self._reads.changed(seen, deadline_s, context)
 
@@ -119,7 +116,6 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
     ) -> dedup_pb2.ListSetMembersResponse:
         namespace = _checked_namespace(request.namespace)
         _check_key(request.set_name, "set_name")
-        await require_level(levels.KEY_VALUES, self._gate, context, "set_name")
         return await self._reads.members(namespace, request, context)
 
     async def _level_for(
@@ -130,15 +126,6 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
     ) -> int:
         """Catches up before a field is refused for the level, since a node with a replaced disk starts at level 1."""
         level = self._gate.core.machine.level
-        if (
-            (level < levels.DEDUP_WHILE_UNFINISHED and any(claim.keep_while_unfinished for claim in claims))
-            or (level < levels.START_RECORDS and any(claim.records_start for claim in claims))
-            or (level < levels.AT_MOST_ONCE and any(claim.starts_attempt for claim in claims))
-            or (level < levels.KEY_PUTS_AND_READS and any(claim.read_only for claim in claims))
-            or (level < levels.KEY_PUTS_AND_READS and any(one.HasField("put") for one in completions))
-            or (level < levels.LARGE_STEPS and any(map(_is_large_step, completions)))
-        ):
-            await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
         return self._gate.core.machine.level
 
     async def _change_one(self, change: command_pb2.ChangeKeys, context: RpcContext) -> dedup_pb2.KeyOutcome:
@@ -168,13 +155,9 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
     async def _submit(self, command: command_pb2.Command, context: RpcContext) -> Sequence[Result]:
         """Cluster level 1 lacks ChangeKeys, so there each completion and claim is submitted as a separate command."""
         completions, claims = command.change_keys.completions, command.change_keys.claims
-        if self._gate.core.machine.level >= levels.BATCHED_DEDUP_KEYS:
-            changed = await self._gate.submit(command, context, ops=len(completions) + len(claims))
-            assert isinstance(changed, KeysChanged)
-            return changed.results
-        parts = [command_pb2.Command(complete_key=completion) for completion in completions]
-        parts += [command_pb2.Command(claim_key=claim) for claim in claims]
-        return [result for result, _ in await self._gate.submit_many(parts, lambda _view, _result: None, context)]
+        changed = await self._gate.submit(command, context, ops=len(completions) + len(claims))
+        assert isinstance(changed, KeysChanged)
+        return changed.results
 
     def _outcome(self, result: Result) -> dedup_pb2.KeyOutcome:
         if isinstance(result, Rejected):
@@ -198,23 +181,21 @@ def _claim_command(
     namespace = _checked_namespace(request.namespace)
     key, execution, token = request.key, request.execution_id, request.token
     if request.starts_attempt:
-        levels.require(levels.AT_MOST_ONCE, level, field="starts_attempt")
         _refuse_other_fields(request, "starts_attempt", ("namespace", "execution_id", "token"))
         validate.check_id(execution, "execution_id")
         validate.check_id(token, "token")
         return make(namespace=namespace, execution=execution, token=token, starts_attempt=True)
     _check_key(key)
     if request.read_only:
-        levels.require(levels.KEY_PUTS_AND_READS, level, field="read_only")
         _refuse_other_fields(request, "read_only", ("namespace", "key"))
         return make(namespace=namespace, key=key, read_only=True)
     validate.check_id(execution, "execution_id")
     validate.check_id(token, "token")
     keep_ms = _keep_ms(request, "keep")
     if is_kept := request.keep_while_unfinished:
-        levels.require(levels.DEDUP_WHILE_UNFINISHED, level, field="keep_while_unfinished")
+        pass
     if records_start := request.records_start:
-        levels.require(levels.START_RECORDS, level, field="records_start")
+        pass
     step = request.step if request.HasField("step") else None
     return make(
         namespace=namespace,
@@ -241,7 +222,6 @@ def _complete_command(
             f"{len(result):,} bytes are too many; at most {limit:,} are allowed", field="result", limit=str(limit)
         )
     if request.HasField("put"):
-        levels.require(levels.KEY_PUTS_AND_READS, level, field="put")
         _refuse_other_fields(request, "put", ("namespace", "key", "result"))
         return make(namespace=namespace, key=key, result=result, put=_put_of(request, namespace))
     validate.check_id(token, "token")

@@ -10,12 +10,10 @@ import time
 from collections.abc import AsyncIterator
 
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level
 from raftsched.api.core_gate import ENDS_STREAMS, CoreGate
 from raftsched.api.jobs.names import id_of
 from raftsched.api.ports import Core
 from raftsched.inputs import validate
-from raftsched.model import levels
 from raftsched.model.errors import (
     FeedPositionLost,
     InvalidField,
@@ -96,7 +94,6 @@ class EventService(event_pb2_grpc.EventServiceServicer):
         """Returns the stream's starting position and its resolved filter."""
         if not self._has_leader():
             raise NoQuorum()
-        await require_level(levels.CHANGE_FEED, self._gate, context)
         # The read must be linearizable. Otherwise, if the client's position were ahead of this node, the node could not
         # know whether it is merely lagging, or whether the position comes from another cluster and must be refused.
         current = job_pb2.ReadOptions(linearizable=True)

@@ -9,7 +9,6 @@ from raftsched.api.search.filters import check_execution_filter, resolved_execut
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.api.search.search_page import SearchPage, execution_progress
 from raftsched.inputs.canonical import canonical_bytes
-from raftsched.model import levels
 from raftsched.model.error_patterns import cause_line
 from raftsched.model.failure_groups import GROUP_ID_LENGTH, LINE_MAX_LENGTH
 from raftsched.model.transitions import ExecutionState
@@ -20,7 +19,7 @@ from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.search import contents, executions
 from raftsched.state.queries.search.matchers import FAILURE_COST, LOOKUP_COST
 from raftsched.store import keys, rows
-from raftsched.store.environment import Store, View, level_of
+from raftsched.store.environment import Store, View
 from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.failures import Failure, failure_of
 from raftsched.store.executions.table import ExecutionReader
@@ -47,7 +46,7 @@ class FailureListing:
         request = self._request
         with store.read() as view:
             wanted = resolved_execution_filter(view, request.filter)
-            has_ranking = level_of(view) >= levels.FAILURES_BY_TASK and not execution_index.unindexed_until(view)
+            has_ranking = not execution_index.unindexed_until(view)
         if request.ranked and has_ranking and not request.page_token and can_rank(wanted):
             ranking, table = await ranker.rank(wanted, self._paging.limit, request.read)
             # The table does not know the id of an earlier level.

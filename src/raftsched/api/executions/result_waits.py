@@ -10,7 +10,6 @@ from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.executions.long_polls import MAX_IDS, LongPolls, Wait, deadline_s_of
 from raftsched.api.jobs.names import checked_name, id_of
 from raftsched.inputs.validate import check_id
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.state.memory.feed import Change
 from raftsched.state.queries.outcomes import OutcomeReader
@@ -74,7 +73,7 @@ class ResultWaits(LongPolls[int]):
             if (ended := [*wait.find_ended(reader, stale)]) or is_last:
                 return wait.response(reader, ended, view.state().applied_index)
         # Level 1 has no events.
-        if reader.saw_replay or self._core.machine.level < levels.CHANGE_FEED:
+        if reader.saw_replay:
             self._polled.add(wait)
         return None
 

@@ -7,7 +7,6 @@ skipped. The searches are in `listing.py` and `failure_listing.py`.
 from collections.abc import Iterable, Sequence
 
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.executions.failure_listing import FailureListing
@@ -31,7 +30,6 @@ from raftsched.api.search.search_page import execution_progress
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.inputs.validate import check_id, check_request_id, timestamp_ms
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound
 from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
 from raftsched.state.queries.executions import (
@@ -197,7 +195,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     ) -> execution_pb2.CancelExecutionResponse:
         check_id(request.id)
         if request.abandon:
-            await require_level(levels.AT_MOST_ONCE, self._gate, context, "abandon")
+            pass
         cancel = command_pb2.Command(
             cancel_execution=command_pb2.CancelExecution(execution=request.id, abandon=request.abandon),
             once=once(request, "execution", request.id),
@@ -241,7 +239,6 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     ) -> execution_pb2.RetryExecutionResponse:
         check_id(request.id)
         command = command_pb2.Command(retry_now=command_pb2.RetryNow(execution=request.id, key=_checked_key(request)))
-        await require_level(levels.RETRY_NOW, self._gate, context)
         _, record = await self._gate.submit_and_read(command, lambda view, _: get_execution(view, request.id), context)
         return execution_pb2.RetryExecutionResponse(
             execution=self._changed(request.id, record), index=self._gate.response_index
@@ -252,7 +249,6 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     ) -> execution_pb2.RetryJobResponse:
         key, by_name = _checked_key(request), request.HasField("job_name")
         naming = await resolve_job(self._gate, request, "job_id", context)
-        await require_level(levels.RETRY_NOW, self._gate, context)
         retry = command_pb2.RetryNow(job=request.job_id, key=key, by_name=by_name)
         retried = await self._gate.submit(command_pb2.Command(retry_now=retry, naming=naming), context)
         assert isinstance(retried, Retried)
@@ -263,14 +259,12 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     ) -> execution_pb2.ReplayDeadLettersResponse:
         ids = _dead_letter_ids(request)
         if request.keep_progress:
-            await require_level(levels.REPLAYS_KEEP_PROGRESS, self._gate, context, "keep_progress")
+            pass
         if request.afresh:
             if request.keep_progress:
                 raise InvalidField("excludes keep_progress: a replay either continues or starts afresh", field="afresh")
-            await require_level(levels.JOURNALS, self._gate, context, "afresh")
         if request.from_entry:
             _check_from_entry(request)
-            await require_level(levels.REPLAYS_FROM_ENTRY, self._gate, context, "from_entry")
         replay = command_pb2.ReplayDeadLetters(
             executions=id_columns.pack_ids(ids),
             keep_progress=request.keep_progress,

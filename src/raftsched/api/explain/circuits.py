@@ -3,13 +3,12 @@
 from collections.abc import Iterator
 
 from raftsched.api.explain.context import ExplainContext, command_with_name, make_explanation, reason_of
-from raftsched.model import levels
 from raftsched.model.phrases import rough_duration
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.queries.circuits import ScopeNames
 from raftsched.state.scheduler.circuits import OpenCircuit
 from raftsched.state.scheduler.limits import lane_slots
-from raftsched.store.environment import View, level_of
+from raftsched.store.environment import View
 from raftsched.v1.explain_pb2 import Explanation
 
 FIX_FAILURES = "fix the cause of the failures"
@@ -30,14 +29,12 @@ def circuits_first(found: list[Explanation]) -> list[Explanation]:
 
 def closing_advice(view: View, remedy: str, scope: str, name: str) -> tuple[str, str]:
     """Returns the next step for an open circuit, which begins with `remedy`, and its command."""
-    if level_of(view) < levels.STREAKS:
-        return f"{remedy}; successes then close the circuit", "failures"
     command = command_with_name(f"circuit close {scope}", name)
     return f"{remedy}; one success closes the circuit, or close it once the cause is fixed", command
 
 
 def describe_pace(view: View, names: ScopeNames) -> str:
-    effect = "fewer of them start" if level_of(view) < levels.STREAKS else "only probes start"
+    effect = "only probes start"
     return f"the {names.describe()} is paced: its attempts keep failing, so {effect}"
 
 

@@ -14,7 +14,6 @@ from raftsched.api.explain.overlaps import explain_overlap
 from raftsched.api.explain.replays import dead_letter_advice
 from raftsched.api.explain.waits import cancelled_with_tree, explain_wait
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.durations import format_duration
 from raftsched.model.error_patterns import warning_line
 from raftsched.model.phrases import counted, rough_duration
@@ -24,7 +23,6 @@ from raftsched.state.queries.executions import ExecutionRecord, attempts_of
 from raftsched.state.queries.handovers import retry_job_of
 from raftsched.state.queries.occurrences import has_missed_deadline
 from raftsched.store import keys, rows
-from raftsched.store.environment import level_of
 from raftsched.store.executions.families import NEVER_MS
 from raftsched.v1 import job_pb2
 from raftsched.v1.explain_pb2 import Explanation
@@ -113,7 +111,7 @@ def _awaiting_retry(
     row = record.row
     overdue = f"now, and has waited {rough_duration(max(0, ctx.now_ms - row.changed_ms))} to be fired"
     when = f"on {ctx.ahead(row.changed_ms)}" if row.changed_ms > ctx.now_ms else overdue
-    can_retry = row.changed_ms > ctx.now_ms and level_of(ctx.view) >= levels.RETRY_NOW
+    can_retry = row.changed_ms > ctx.now_ms
     retry = f"execution retry {record.id}" if can_retry else ""
     if row.status == ExecutionState.SNOOZED:
         latest = attempts_of(ctx.view, record)[-1:]

@@ -4,12 +4,10 @@ from shlex import quote
 
 from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.internal.v1.journal_pb2 import StoredJournal
-from raftsched.model import levels
 from raftsched.model.phrases import NOT_UNDONE
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord
 from raftsched.state.queries.replay_preview import NEW_PAYLOAD, has_new_payload, preview_plain_replay
-from raftsched.store.environment import level_of
 from raftsched.store.executions import families, journals, signal_rows
 from raftsched.v1.child_pb2 import JOURNAL_OUTCOME_TIMED_OUT, JournalEntry, PreviewReplayResponse
 from raftsched.v1.explain_pb2 import Explanation
@@ -104,5 +102,5 @@ def _advice_on_children(ctx: ExplainContext, record: ExecutionRecord, journal: S
         remedy = "see which children failed and fix the cause; replaying this parent also replays their dead letters"
         return f"{remedy}, but no child that was cancelled or discarded, or whose failure it has handled", tree
     remedy = "fix the cause and replay it; its failed children stay failed, because it has cancelled or handled them"
-    start_over = _AFRESH if level_of(ctx.view) >= levels.JOURNALS else "start a new run"
+    start_over = _AFRESH
     return f"{remedy}. Or {start_over}", f"execution journal {record.id}" if record.journal else tree

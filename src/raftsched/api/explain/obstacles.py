@@ -24,17 +24,12 @@ from raftsched.state.memory.catalog import Profile
 from raftsched.state.queries.executions import ExecutionRecord, get_execution
 from raftsched.state.scheduler.limits import handler_slot, key_slot, queue_slot, slots_of, tenant_slot
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.earlier.ready_rows import mixed_ranges
-from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import key_holders
-from raftsched.store.queues import lane_keys
 from raftsched.v1.explain_pb2 import Explanation
 
 # Limits on how much one search reads.
 _MAX_LANES = 200
-_MAX_MIXED_RANGES = 10
-_MAX_MIXED_LANES = 50_000
 _MAX_BLOCKS = 10_000
 _REMEDIES = {
     UnservedReason.WORKER: ("NO_WORKER", "start a worker for this queue, or correct the job's queue"),
@@ -143,44 +138,14 @@ def lane_heads(ctx: ExplainContext, queue: int, suspected: int = 0) -> Iterator[
     Suspects, the executions that may have crashed their workers, are queued separately by how strictly they are
     isolated. `suspected` selects one of those degrees, or is 0 for ordinary executions.
     """
-    prefix = keys.pack_small_id(queue)
     name = ctx.view.get(ctx.view.tables.interned, keys.interned_text(keys.QUEUE, queue)) or b""
-    found = [
-        *ctx.machine.lane_heads(name.decode(), suspected, _MAX_LANES),
-        *_first_in_ranges(ctx.view, prefix, suspected),
-        *(() if suspected else _in_mixed_ranges(ctx.view, prefix)),
-    ]
+    found = ctx.machine.lane_heads(name.decode(), suspected, _MAX_LANES)
     heads = {lane: execution for execution, lane in sorted(found, reverse=True)}
-    # Only the oldest mixed ranges were read from the store. The in-memory index has the lanes of later ones too. It may
-    # be newer than `view`, so each execution is checked below.
-    for execution, lane in () if suspected else ctx.machine.mixed_heads(prefix, _MAX_MIXED_LANES):
-        heads[lane] = min(execution, heads.get(lane, execution))
+    # The in-memory index may be newer than `view`, so each execution is checked.
     for lane in sorted(heads)[:_MAX_LANES]:
         record = get_execution(ctx.view, heads[lane])
         if record is not None and record.row.status == ExecutionState.PENDING:
             yield record
-
-
-def _first_in_ranges(view: View, queue: bytes, suspected: int) -> Iterator[tuple[int, bytes]]:
-    head = bytes((suspected,)) if suspected else b""
-    cursor = view.cursor(view.tables.suspects if suspected else view.tables.ready)
-    start = prefix = head + queue
-    for _ in range(_MAX_LANES):
-        if not cursor.set_range(start) or not (key := cursor.key()).startswith(prefix):
-            return
-        yield keys.unpack_id(key[lane_keys.RANGE_FIRST]), key[len(head) : -keys.ID_BYTES]
-        start = key[: -keys.ID_BYTES] + keys.LAST_ID
-
-
-def _in_mixed_ranges(view: View, queue: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yields (execution id, lane) from the oldest mixed range of each of the queue's highest priorities."""
-    cursor, start = view.cursor(view.tables.mixed_runs), queue
-    for _ in range(_MAX_MIXED_RANGES):
-        mixed = next(mixed_ranges(cursor, start), None)
-        if mixed is None or not mixed.priority.startswith(queue):
-            return
-        yield from mixed.ready
-        start = mixed.priority + keys.LAST_ID
 
 
 def _scopes(profile: Profile) -> tuple[tuple[str, str, int], ...]:

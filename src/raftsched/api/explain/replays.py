@@ -7,7 +7,6 @@ letter that later work has superseded should not be.
 
 from raftsched.api.explain.context import ExplainContext
 from raftsched.api.explain.journals import flow_advice
-from raftsched.model import levels
 from raftsched.model.failure_groups import minor_group
 from raftsched.model.retry import OUTCOME_UNKNOWN_CLASS
 from raftsched.model.transitions import ExecutionState
@@ -16,7 +15,6 @@ from raftsched.state.queries.jobs import waiting_job_of_key
 from raftsched.state.queries.search.executions import dead_letters
 from raftsched.state.queries.search.progress import take
 from raftsched.store import keys, rows
-from raftsched.store.environment import level_of
 from raftsched.store.executions import superseded, trees
 from raftsched.store.executions.replays import latest_replay
 from raftsched.store.executions.table import ExecutionReader
@@ -59,12 +57,12 @@ def dead_letter_advice(ctx: ExplainContext, record: ExecutionRecord, error_class
 
 def _replay_advice(ctx: ExplainContext, record: ExecutionRecord) -> tuple[str, str]:
     row = record.row
-    if level_of(ctx.view) >= levels.REPLAYS_KEEP_PROGRESS and last_progress(ctx.view, record.id) is not None:
+    if last_progress(ctx.view, record.id) is not None:
         return "fix the cause, then continue from its last progress", f"dead-letter replay {record.id} --keep-progress"
     namespace = ctx.profile(row.profile).message.namespace
     # The group of silent exits has unrelated commands.
     is_ungrouped = record.failure is None or record.failure_group_id == minor_group(namespace).id
-    if is_ungrouped or record.profile.has_key or level_of(ctx.view) < levels.BULK_ACTIONS:
+    if is_ungrouped or record.profile.has_key:
         return "fix the cause, then run it again", f"dead-letter replay {record.id}"
     command = f"dead-letter replay --like {record.id}"
     refusing = _jobs_of_unreplayable(ctx, namespace, record.failure_group_id)

@@ -1,12 +1,11 @@
 """Explains an execution that sleeps or waits for children or a signal, and a child that was cancelled with its tree."""
 
 from raftsched.api.explain.context import MAX_BLOCKING, ExplainContext, command_with_name, make_explanation
-from raftsched.model import levels, sleeps
+from raftsched.model import sleeps
 from raftsched.model.failure_groups import LINE_MAX_LENGTH, main_line
 from raftsched.state.queries.children import awaited_spawns, some_unfinished
 from raftsched.state.queries.executions import ExecutionRecord
 from raftsched.state.queries.wait_reasons import describe_wait
-from raftsched.store.environment import level_of
 from raftsched.store.executions import families, journals
 from raftsched.v1.child_pb2 import JOURNAL_ENTRY_TYPE_STEP
 from raftsched.v1.explain_pb2 import Explanation
@@ -60,6 +59,5 @@ def _explain_sleep(ctx: ExplainContext, record: ExecutionRecord, step: str, unti
     text = f"{error.error_class}: {error.message}".removesuffix(": ")
     summary += f', and then tries the step "{step}" again, which has failed: {main_line(text)[:LINE_MAX_LENGTH]}'
     remedy = "fix the cause before the step's retry policy runs out of tries"
-    if level_of(ctx.view) >= levels.STEPS_RETRIED_NOW:
-        remedy, command = f"{remedy}, and then retry it now to end the pause", f"execution retry {record.id}"
+    remedy, command = f"{remedy}, and then retry it now to end the pause", f"execution retry {record.id}"
     return make_explanation("BACKOFF", summary, remedy, command, until_ms=until_ms, error=text)

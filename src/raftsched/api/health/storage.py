@@ -7,7 +7,6 @@ from raftsched.api.health.problems import problem
 from raftsched.api.jobs.messages import optional_duration, optional_timestamp
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.internal.v1.report_pb2 import BudgetStatus, DiskOutlook
-from raftsched.model import levels
 from raftsched.model.disk_capacity import is_too_small
 from raftsched.model.durations import format_duration
 from raftsched.model.growth import Part
@@ -15,7 +14,7 @@ from raftsched.model.limits import DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS
 from raftsched.model.phrases import counted, listed, rough_size
 from raftsched.model.size_budget import STAGES
 from raftsched.store.checksums import coverage
-from raftsched.store.environment import View, level_of
+from raftsched.store.environment import View
 from raftsched.store.meta import eviction_rows
 from raftsched.store.sizes import part_bytes, table_bytes
 from raftsched.v1.cluster_pb2 import DiskForecast, HealthProblem, Storage
@@ -34,7 +33,7 @@ def assess_storage(known: ClusterView, view: View, now_ms: int) -> tuple[Storage
     is_shortened = eviction_rows.is_shortened(view, now_ms, budget.max_age_ms)
     limit = f"a size budget of {rough_size(budget.budget_bytes)}" if budget.budget_bytes else "no size budget"
     sentences, problems = [f"The state takes {rough_size(view.used_bytes)}, and has {limit}."], []
-    if level_of(view) >= levels.CHECKSUMS and coverage.read(partial(view.get, view.tables.meta)) != coverage.END:
+    if coverage.read(partial(view.get, view.tables.meta)) != coverage.END:
         sentences.append(_LACKS_CHECKSUMS)
     if is_shortened:
         sentences.append(_shortened(view, now_ms))

@@ -52,7 +52,7 @@ def convert_request(
     batch = isinstance(request, job_pb2.BatchCreateJobsRequest)
     jobs = (request.job,) if isinstance(request, job_pb2.CreateJobRequest) else request.jobs
     refuse_own_unknown_fields(request)
-    packed = request.SerializeToString() if len(jobs) > 1 and level >= levels.PACKED_CREATES else b""
+    packed = request.SerializeToString() if len(jobs) > 1 else b""
     if len(packed) > limits.BATCH_MAX_BYTES:
         # A packed command has each label key only once, but every job's row stores it again. So its size would not
         # bound that of the rows.

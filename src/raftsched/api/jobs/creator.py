@@ -13,7 +13,6 @@ from typing import TypeVar
 
 from raftsched.api.access.key_scope import allowed_queues
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level
 from raftsched.api.core_gate import CoreGate, remaining_s
 from raftsched.api.jobs.admission import BYTES_PER_COST, Admission
 from raftsched.api.jobs.creation import THREAD_FROM_JOBS, convert_request, creation_command
@@ -28,7 +27,6 @@ from raftsched.dispatch.pending import BULKY_BYTES
 from raftsched.inputs.job_keys import batch_cost
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import (
     IdempotencyConflict,
     InvalidField,
@@ -147,7 +145,7 @@ class Creator:
         """Waits for the level of job keys, and returns the queues to which the caller's keys are restricted."""
         # If the level stays too low, the gate refuses only the commands with keys.
         with suppress(NodeTooOld):
-            await require_level(levels.JOB_KEYS, self._gate, context)
+            pass
         return await allowed_queues(self._gate, context, jobs)
 
     async def _resolve_conflict(self, send: Send, conflict: KeyConflict, context: RpcContext) -> Applied:

@@ -13,11 +13,11 @@ from raftsched.api.jobs.difference import job_difference
 from raftsched.api.jobs.messages import job_message
 from raftsched.inputs import delays
 from raftsched.inputs.validate import timestamp_ms
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.state.queries.jobs import WholeJob, get_whole_job
 from raftsched.state.results import KeyConflict
 from raftsched.store import keys
-from raftsched.store.environment import View, level_of
+from raftsched.store.environment import View
 from raftsched.store.jobs.declarations import workflow_size
 from raftsched.store.meta import meta_keys
 from raftsched.store.records import tombstones
@@ -86,7 +86,7 @@ def describes_workflow(view: View, nodes: Sequence[workflow_pb2.WorkflowNode], j
 
 def _is_of_level_1(view: View, job_id: int) -> bool:
     last_id = int.from_bytes(view.get(view.tables.meta, meta_keys.META_LAST_JOB_OF_LEVEL_1) or b"")
-    return level_of(view) < levels.DELAYS or job_id <= last_id
+    return job_id <= last_id
 
 
 def _describes(job: job_pb2.Job, record: WholeJob, slack_ms: int) -> bool:

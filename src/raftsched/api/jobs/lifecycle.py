@@ -7,7 +7,6 @@ import asyncio
 from collections.abc import Callable
 
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.messages import job_message, listed_job, timestamp
@@ -20,7 +19,7 @@ from raftsched.api.schedules.recurrence import calendars_for, has_exclusions
 from raftsched.api.schedules.tick_wait import wait_for_ticks
 from raftsched.inputs.validate import check_content_type, check_payload, check_request_id, check_text
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import content_types, levels, limits
+from raftsched.model import content_types, limits
 from raftsched.model.errors import EtagMismatch, InvalidField, JobNotFound, RaftschedError
 from raftsched.state.queries.jobs import AnyJob, get_job, get_listed_job, get_whole_job
 from raftsched.state.results import Triggered
@@ -196,7 +195,6 @@ async def _trigger_content_type(gate: CoreGate, request: job_pb2.TriggerJobReque
         if not request.HasField("payload"):
             raise InvalidField("describes the trigger's payload; give a payload too", field="content_type")
         check_content_type(request.content_type)
-        await require_level(levels.OWN_PAYLOAD_TYPES, gate, context, "content_type")
         return request.content_type
     if not (request.derived_content_type and request.HasField("payload")):
         return ""
@@ -204,7 +202,7 @@ async def _trigger_content_type(gate: CoreGate, request: job_pb2.TriggerJobReque
 
     def read_view(view: View) -> str:
         job = get_job(view, request.id)
-        if job is None or gate.core.machine.level < levels.OWN_PAYLOAD_TYPES:
+        if job is None:
             return ""
         return content_types.override_content_type(
             job.profile.content_type, request.derived_content_type, request.payload

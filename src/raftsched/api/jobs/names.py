@@ -11,12 +11,10 @@ from typing import Any
 
 from raftsched.api.access.guard import require_queues
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.dependencies import check_count
 from raftsched.inputs.validate import check_id, check_job_name, check_namespace
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.state.queries.jobs import DEFAULT_NAME, JobRecord, get_job
 from raftsched.state.rules.requests.pinned_names import pinned_ids
@@ -104,7 +102,7 @@ async def _look_up(
     `fields` maps each name to its field path, for errors.
     """
     if request_id := getattr(request, "request_id", ""):
-        await require_level(levels.PINNED_NAMES, gate, context)
+        pass
     await gate.wait_readable(getattr(request, "read", job_pb2.ReadOptions(linearizable=True)), context)
 
     def read_view() -> tuple[dict[Name, int], command_pb2.Naming | None]:

@@ -17,7 +17,6 @@ from raftsched.api.access.required_roles import SEND_JOBS
 from raftsched.api.calls.errors import outcome_error
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.interceptor import log_refusal
-from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.outcomes import Outcome, serialize_outcomes
 from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.calls.trace_context import joined_trace
@@ -36,7 +35,6 @@ from raftsched.api.schedules.recurrence import calendars_for, uses_calendars
 from raftsched.inputs.job_keys import cancel_command
 from raftsched.inputs.validate import check_id, check_namespace, check_request_id, timestamp_ms
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import (
     InvalidField,
     JobNotFound,
@@ -228,7 +226,6 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         self, request: job_pb2.CancelJobsByKeyRequest, context: RpcContext
     ) -> job_pb2.CancelJobsByKeyResponse:
         command = cancel_command(request, key_of(request))
-        await require_level(levels.JOB_KEYS, self._gate, context)
         command.cancel_jobs_by_key.queues.extend(await allowed_queues(self._gate, context, [request]))
         if request.dry_run:
             read = job_pb2.ReadOptions(linearizable=True)

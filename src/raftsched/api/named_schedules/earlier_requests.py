@@ -14,7 +14,6 @@ from raftsched.api.named_schedules.edits import Changes
 from raftsched.api.named_schedules.service import NamedSchedules
 from raftsched.common.schedule_owners import application_of, is_schedule_owner
 from raftsched.internal.v1.command_pb2 import Once
-from raftsched.model import levels
 from raftsched.model.errors import RaftschedError
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.state.rules.requests.request_ids import is_taken
@@ -40,8 +39,6 @@ class EarlierRequests:
         if not _changes_schedule(request):
             return None
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
-        if self._gate.core.machine.level < levels.NAMED_SCHEDULES:
-            return None
         name = request.jobs[0].name if request.jobs else await self._name_of(request.application, context)
         request_id, response = key_of(request), apply_pb2.ApplyResponse(index=self._gate.response_index)
         with self._gate.core.store.read() as view:

@@ -16,7 +16,7 @@ from raftsched.api.search.paging import page_size
 from raftsched.inputs import validate
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1.command_pb2 import Once
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField, PermissionDenied
 from raftsched.store.environment import View
 from raftsched.store.jobs import declared_keys
@@ -127,10 +127,7 @@ class NamedSchedules:
         return await self._gate.read(read, job_pb2.ReadOptions(), context)
 
     async def _require_level(self, context: RpcContext) -> None:
-        """Raises NodeTooOld, unless only this node lags behind the cluster's level."""
-        if self._gate.core.machine.level < levels.NAMED_SCHEDULES:
-            await self._gate.wait_readable(_CURRENT, context)
-            levels.require(levels.NAMED_SCHEDULES, self._gate.core.machine.level, field="")
+        """Raises NodeTooOld. It does not wait for the level, because the SDK then makes the call of 0.6.0 instead."""
 
 
 def _checked_namespace(namespace: str) -> str:

@@ -16,7 +16,6 @@ from raftsched.api.output.relay import OutputRelay
 from raftsched.api.output.watches import POLL_S, Chunk, LiveAttempt, Watch, Watches
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.inputs.validate import check_id
-from raftsched.model import levels
 from raftsched.model.errors import ExecutionNotFound, InvalidField, NoQuorum
 from raftsched.model.limits import OUTPUT_CHUNK_MAX_BYTES, OUTPUT_OFFSET_LIMIT
 from raftsched.state.queries.outputs import AttemptOutput, ExecutionOutput, get_outputs
@@ -170,8 +169,6 @@ class OutputReader:
             return stored, _Remark.CHECKPOINT if layout.is_checkpoint else _Remark.NONE, True
         if heard is not None:
             return stored, _Remark.NONE, False
-        if self._core.machine.level < levels.LIVE_OUTPUT:
-            return stored, _Remark.LEVEL, False
         if live is not None and live.is_unsupported:
             return stored, _Remark.UNSUPPORTED, False
         if waits and live is not None and stored.offset > offset and time.monotonic() < live.silent_s + PATIENCE_S:
@@ -181,7 +178,7 @@ class OutputReader:
 
     def _may_ask(self, attempt: AttemptOutput, live: LiveAttempt, offset: int) -> bool:
         machine = self._core.machine
-        if machine.level < levels.LIVE_OUTPUT or live.session not in machine.sessions:
+        if live.session not in machine.sessions:
             return False
         if attempt.is_running:
             return True

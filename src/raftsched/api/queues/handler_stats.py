@@ -12,13 +12,12 @@ import numpy as np
 from google.protobuf.duration_pb2 import Duration
 
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.messages import duration, timestamp
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.api.search.search_thread import on_search_thread
 from raftsched.inputs.validate import check_handler, check_namespace, check_text, milliseconds
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.queries.handler_history import PERIODS_MS, Periods, Survey, step_times_ms, steps_of
 from raftsched.store.arrays import Records
@@ -80,7 +79,6 @@ class HandlerStats:
         length_ms = _check(request)
         scope = repr((request.namespace, request.handler, request.text, request.order, length_ms))
         paging = Paging(request, Listing.HANDLER_STATS, scope.encode())
-        await require_level(levels.HANDLER_HISTORY, self._gate, context)
         await self._gate.wait_readable(request.read, context)
         async with self._lock:
             afresh = request.read.linearizable and not request.page_token

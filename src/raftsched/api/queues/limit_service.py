@@ -9,7 +9,6 @@ from functools import partial
 from typing import cast
 
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import once
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search.paging import (
@@ -17,19 +16,18 @@ from raftsched.api.search.paging import (
     decode_text_token,
     decode_token,
     encode_text_token,
-    encode_token,
     page_size,
 )
 from raftsched.inputs import validate
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.queries.circuits import open_handlers
 from raftsched.state.queries.limits import LimitRecord, get_limit, limit_name, list_limits
 from raftsched.state.results import CircuitsClosed, LimitStored
 from raftsched.state.scheduler.limits import ALL_HANDLERS_KEY, DEFAULT_KEY
 from raftsched.store import keys
-from raftsched.store.environment import View, level_of
+from raftsched.store.environment import View
 from raftsched.v1 import job_pb2, limit_pb2, limit_pb2_grpc
 
 _TENANT = limit_pb2.LIMIT_SCOPE_TENANT
@@ -60,9 +58,9 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
     async def PutLimit(self, request: limit_pb2.PutLimitRequest, context: RpcContext) -> limit_pb2.PutLimitResponse:
         command = put_command(request.limit)
         if command.circuit_breaker:
-            await require_level(levels.CIRCUITS, self._gate, context, "limit.circuit_breaker")
+            pass
         if command.ignore_streaks:
-            await require_level(levels.STREAKS, self._gate, context, "limit.ignore_streaks")
+            pass
         put = command_pb2.Command(put_limit=command, once=once(request, "limit", command.scope, command.name))
         stored = await self._gate.submit(put, context)
         if isinstance(stored, LimitStored):
@@ -118,7 +116,6 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
         if field == "handler" and name == limits.ALL_HANDLERS:
             raise InvalidField("* has no circuit of its own; name one handler", field=field)
         _SUBJECT_CHECKS[field](name, field=field)
-        await require_level(levels.STREAKS, self._gate, context, field)
         close = command_pb2.CloseCircuits(**{str(field): name})
         command = command_pb2.Command(close_circuits=close, once=once(request, "circuit", field, name))
         result = await self._gate.submit(command, context)
@@ -204,8 +201,6 @@ def _token(view: View, last: LimitRecord) -> str:
     At cluster level 1, the token has the number under which the limit's name is stored. From level 2 on it has the name
     itself, because that number may be freed if the limit is deleted between two pages.
     """
-    if level_of(view) < levels.SWEEP:
-        return encode_token(Listing.LIMITS, b"", last.scope, last.row.id)
     return encode_text_token(Listing.LIMITS, b"", chr(last.scope) + last.name)
 
 

@@ -9,7 +9,6 @@ from heapq import nsmallest
 from itertools import chain, starmap
 
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import once
 from raftsched.api.cluster.service import worker_messages
 from raftsched.api.core_gate import CoreGate
@@ -19,7 +18,7 @@ from raftsched.api.queues.pool_slots import overload_cap
 from raftsched.api.search.paging import Listing, Paging, decode_text_token, encode_text_token, page_size
 from raftsched.inputs.validate import check_handler, check_namespace, check_queue, check_text
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField, QueueNotFound
 from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.state.queries.backlogs import queue_figures, unfired_lanes
@@ -82,7 +81,6 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         self, request: queue_pb2.GetQueueHistoryRequest, context: RpcContext
     ) -> queue_pb2.GetQueueHistoryResponse:
         check_queue(request.name, "name")
-        await require_level(levels.QUEUE_HISTORY, self._gate, context, "name")
 
         def read_view(view: View) -> queue_pb2.GetQueueHistoryResponse:
             buckets = queue_history(view, request.name, self._now_ms())
@@ -152,7 +150,6 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         self, request: queue_pb2.PauseQueueRequest, context: RpcContext
     ) -> queue_pb2.PauseQueueResponse:
         check_queue(request.name, "name")
-        await require_level(levels.QUEUE_PAUSES, self._gate, context, "name")
         check_text(request.note, limits.PAUSE_NOTE_MAX_LENGTH, "note")
         pause = command_pb2.PauseQueue(queue=request.name, note=request.note)
         await self._gate.submit(
@@ -164,7 +161,6 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         self, request: queue_pb2.ResumeQueueRequest, context: RpcContext
     ) -> queue_pb2.ResumeQueueResponse:
         check_queue(request.name, "name")
-        await require_level(levels.QUEUE_PAUSES, self._gate, context, "name")
         resume = command_pb2.ResumeQueue(queue=request.name)
         await self._gate.submit(
             command_pb2.Command(resume_queue=resume, once=once(request, "queue", request.name)), context

@@ -10,13 +10,13 @@ from collections.abc import Mapping, Sequence
 
 from raftsched.api.jobs.names import id_of
 from raftsched.inputs import validate
-from raftsched.model import levels, limits, payload_arguments
+from raftsched.model import limits, payload_arguments
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.failure_groups import GROUP_ID_LENGTH
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.jobs import interned_id, jobs_of_name
 from raftsched.store import keys
-from raftsched.store.environment import View, level_of
+from raftsched.store.environment import View
 from raftsched.store.jobs import job_table
 from raftsched.v1.execution_pb2 import ExecutionFilter
 from raftsched.v1.job_pb2 import JobFilter, JobState
@@ -131,6 +131,5 @@ def _check_known(view: View, wanted: JobFilter | ExecutionFilter) -> None:
     interned_id(view, keys.QUEUE, wanted.queue, "filter.queue")
     interned_id(view, keys.HANDLER, wanted.handler, "filter.handler")
     if parent := wanted.parent_job_id:
-        levels.require(levels.CHILDREN, level_of(view), field="filter.parent_job_id")
         if job_table.get(view, keys.pack_id(parent)) is None:
             raise JobNotFound(field="filter.parent_job_id", job_id=str(parent))

@@ -13,10 +13,9 @@ from typing import TypeVar
 from google.protobuf.message import Message
 
 from raftsched.api.search.paging import PagedRequest, page_size
-from raftsched.model import levels
 from raftsched.state.queries.jobs import DEFAULT_NAME, get_job, jobs_of_name
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
-from raftsched.store.environment import View, level_of
+from raftsched.store.environment import View
 
 Item = TypeVar("Item", bound=Message)
 _TOKEN = re.compile(r"([1-9][0-9]{0,17})\.(.*)")
@@ -28,8 +27,6 @@ def jobs_to_page(view: View, request: PagedRequest, namespace: str, name: str) -
     The job at which the previous page stopped is included even if it has lost the name since. Below cluster level 3,
     returns no ids, so that `page_across` lists only the current job.
     """
-    if level_of(view) < levels.NAME_HISTORY:
-        return set()
     begun = get_job(view, int(token[1])) if (token := _TOKEN.fullmatch(request.page_token)) else None
     stays = {begun.id} if begun and begun.profile.namespace == (namespace or DEFAULT_NAME) else set()
     return jobs_of_name(view, namespace, name) | stays

@@ -6,7 +6,6 @@ They form a mixin of `WorkflowService` in `service.py`. The responses of the rea
 from typing import Any
 
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.messages import timestamp
@@ -14,7 +13,7 @@ from raftsched.api.workflows import reads as workflow_reads
 from raftsched.inputs import validate
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.queries.workflow_runs import Graph
 from raftsched.state.results import WorkflowChanged
@@ -83,7 +82,6 @@ class WorkflowLifecycle:
         key = workflow_key(request)
         request_id = key_of(request)
         validate.check_request_id(request_id)
-        await require_level(levels.WORKFLOW_CHANGES, self._gate, context)
         trigger = command_pb2.TriggerWorkflow(workflow=key, key=request_id, ignore_overlap=request.ignore_overlap)
         started = await self._gate.submit(command_pb2.Command(trigger_workflow=trigger), context)
         assert isinstance(started, WorkflowChanged)
@@ -103,7 +101,6 @@ class WorkflowLifecycle:
             change_workflow=command_pb2.ChangeWorkflow(workflow=key, action=action, note=note),
             once=once(request, "workflow", key.id, key.namespace, key.name),
         )
-        await require_level(levels.WORKFLOW_CHANGES, self._gate, context)
         result = await self._gate.submit(command, context)
         if isinstance(result, WorkflowChanged):
             await wait_for_operations(self._gate, result.workflow, context)

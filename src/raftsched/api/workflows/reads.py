@@ -12,14 +12,14 @@ from raftsched.api.jobs.messages import execution_message, job_without_payload, 
 from raftsched.api.search.name_history import page_across
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.inputs import validate
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField, WorkflowNotFound
 from raftsched.state.queries.jobs import get_job, get_profile
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.state.queries.workflow_runs import UNFINISHED, Cell, Graph, GraphNode, Run
 from raftsched.state.queries.workflows import newest_workflows, node_name
 from raftsched.store import keys, rows
-from raftsched.store.environment import View, level_of
+from raftsched.store.environment import View
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import get_declaration
 from raftsched.store.jobs.predecessors import kept_workflows
@@ -72,7 +72,7 @@ def list_runs(graph: Graph, request: workflow_pb2.ListWorkflowRunsRequest) -> wo
         token = paging.token(runs[-1].scheduled_for_ms if len(runs) == limit else None)
         return [_run_message(current, run) for run in runs], token
 
-    spans_predecessors = request.HasField("name") and level_of(graph.view) >= levels.NAME_HISTORY
+    spans_predecessors = request.HasField("name")
     ids = [graph.id, *kept_workflows(graph.view, graph.id)] if spans_predecessors else []
     runs, token = page_across(request, graph.id, ids, read)
     return workflow_pb2.ListWorkflowRunsResponse(

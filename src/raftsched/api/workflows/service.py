@@ -5,7 +5,6 @@ service's other methods are in `lifecycle.py`.
 """
 
 import asyncio
-import copy
 from collections.abc import Callable
 
 from raftsched.api.calls.grpc_types import RpcContext
@@ -18,9 +17,7 @@ from raftsched.api.jobs.messages import node_message
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.api.workflows.convert import create_workflow_command
 from raftsched.api.workflows.lifecycle import WorkflowLifecycle, workflow_key
-from raftsched.inputs import delays
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import IdempotencyConflict, RaftschedError, WorkflowNotFound
 from raftsched.state.queries.workflows import list_nodes
 from raftsched.state.results import JobsCreated, KeyConflict
@@ -47,14 +44,6 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
         def convert(now_ms: int, find: FindCalendar) -> command_pb2.Command:
             refuse_unknown_fields(request)
             command = create_workflow_command(request.nodes, request_id, now_ms, find)
-            if self._core.machine.level < levels.DELAYS and any(delays.has_any(node.job) for node in request.nodes):
-                # The state machine recognizes a retry by the request's hash (its fingerprint). At cluster level 1, a
-                # retry may reach a node of release 0.1.0, which does not support delays, so the client sends it
-                # absolute times. Hash the absolute times here too, so that such a retry can match.
-                timed = copy.deepcopy(request)
-                for node in timed.nodes:
-                    node.job.CopyFrom(delays.with_times(node.job, now_ms))
-                return create_workflow_command(timed.nodes, request_id, now_ms, find)
             return command
 
         jobs = [node.job for node in request.nodes]

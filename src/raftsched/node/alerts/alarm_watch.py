@@ -10,7 +10,7 @@ from itertools import islice
 
 from raftsched.dispatch.cluster_view import ClusterView, link_faults
 from raftsched.internal.v1.alerting_pb2 import ReportAlerts
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.alerts import Subject, ms_of, subject_of
 from raftsched.model.disk_capacity import is_too_small
 from raftsched.model.durations import format_duration
@@ -119,7 +119,7 @@ class AlarmWatch:
             expiry = datetime.fromtimestamp(first.expires_ms // 1000, UTC)
             message = f"The {first.use} certificate of node {node} expires on {expiry:%Y-%m-%d at %H:%M} UTC."
             yield Alert(kind=alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING, node=node, message=message)
-        if self._machine.level >= levels.CREDENTIAL_ALARMS and (problems := self._credential_problems()):
+        if problems := self._credential_problems():
             message = f"Node {node} cannot use its credentials: {'. '.join(map(str, problems))}."
             yield Alert(kind=alert_pb2.ALERT_KIND_CREDENTIAL_UNUSABLE, node=node, message=message)
 
@@ -147,8 +147,6 @@ class AlarmWatch:
                 yield Alert(kind=kind, message=" ".join(f"{text[0].upper()}{text[1:]}." for text in texts))
 
     def _storage_alarms(self, view: ClusterView) -> Iterator[Alert]:
-        if self._machine.level < levels.STORAGE_ALARMS:
-            return
         if any(peer.disk and peer.disk.is_urgent and not peer.is_silent for peer in view.peers):
             yield Alert(kind=alert_pb2.ALERT_KIND_DISK_FILLING, message="The state's growth will soon fill a disk.")
         if view.budget.warning or view.budget.is_unmet:
@@ -173,8 +171,6 @@ class AlarmWatch:
         both groups the longest-lived come first. Otherwise many short-lived tokens could hide the expiry of a token
         that somebody has to rotate by hand.
         """
-        if self._machine.level < levels.CREDENTIAL_ALARMS:
-            return
         longest_ms = self._settings.certificate_notice_ms
         due: list[tuple[tuple[bool, int], access_pb2.Grant]] = []
         for grant in self._machine.access.expiring:
@@ -199,7 +195,7 @@ class AlarmWatch:
     def _hosts_in_trouble(self, now_s: float) -> Iterator[Alert]:
         """Yields an alarm for each host that has been unable to run its jobs for as long as a queue may stall."""
         limit_s = self._settings.queue_stalled_after_ms / 1000
-        if not limit_s or self._machine.level < levels.HOST_ALARMS:
+        if not limit_s:
             return
         hosts = {host.name: host for host in hosts_in_trouble(self._machine.view(), self._machine)}
         self._in_trouble_since_s = {name: self._in_trouble_since_s.get(name, now_s) for name in hosts}

@@ -12,7 +12,7 @@ from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.dispatch.ports import Submit
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.alerting_pb2 import ReportAlerts
-from raftsched.model import alerts, levels
+from raftsched.model import alerts
 from raftsched.node.alerts.alarm_watch import AlarmWatch
 from raftsched.node.alerts.circuit_log import CircuitLog
 from raftsched.node.alerts.job_watch import JobWatch
@@ -70,8 +70,7 @@ class AlertLoop:
             return None
         if now_s >= self._poll_at_s:
             self._is_busy = False
-            if self._machine.level >= levels.ALERTS:
-                self._run_watches(now_s)
+            self._run_watches(now_s)
             self._poll_at_s = now_s + (BUSY_PAUSE_S if self._is_busy else CHECK_EVERY_S)
         return self._poll_at_s - now_s if self._is_busy else None
 

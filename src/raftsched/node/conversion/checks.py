@@ -15,6 +15,7 @@ from raftsched.raft.peer_auth import PeerAuth
 from raftsched.raft.peer_connection import PeerConnection
 from raftsched.raft.peer_handshake import PeerListener
 from raftsched.raft.tcp_peers import release_of
+from raftsched.store.checksums import coverage
 from raftsched.store.files import disk_space
 
 _LAST = levels.RELEASE_OF_LEVEL[levels.LOWEST]
@@ -22,8 +23,6 @@ _WAYS = (
     f"Either stop all nodes, and then start them with this release. Or first roll the cluster to {_LAST} without"
     " `hold`, and let it finish migrating; see docs/operating/upgrade.md"
 )
-# The first level whose rows have checksums. Adding them can grow the state by a third.
-_LEVEL_OF_CHECKSUMS = 6
 
 
 def check_start(config: NodeConfig, found: Unsettled, auth_methods: Callable[[], Sequence[PeerAuth]]) -> None:
@@ -34,7 +33,8 @@ def check_start(config: NodeConfig, found: Unsettled, auth_methods: Callable[[],
             f"{subject}. Converting it cannot be undone, so it excludes [upgrade] hold = true: take a backup with the"
             " earlier release, and remove that setting"
         )
-    if found.level < _LEVEL_OF_CHECKSUMS:
+    if found.level < coverage.FIRST_LEVEL:
+        # Checksums can grow the state by a third.
         disk = shutil.disk_usage(config.data_dir)
         reserve = config.disk_reserve_bytes or disk_capacity.default_reserve(disk.total)
         needed = disk_space.allocated_bytes(config.data_dir / STATE / "data.mdb") // 3 + reserve

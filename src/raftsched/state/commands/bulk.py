@@ -15,7 +15,7 @@ from itertools import islice
 from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import errors, levels, limits
+from raftsched.model import errors, limits
 from raftsched.model.bulk_kinds import ENDS_JOBS, ON_EXECUTIONS, due_job_rank, scan_length
 from raftsched.model.errors import InvalidField, TooManyBulkActions
 from raftsched.state.commands import delete
@@ -106,7 +106,7 @@ def apply_bulk_slice(context: ApplyContext, command: command_pb2.BulkSlice) -> D
     if stored.passed >= action.newest_id and action.HasField("due_jobs"):
         return _slice_of_due_jobs(context, command, stored, action, budget)
     changed: list[int] = []
-    ends_jobs, workflow = action.kind in ENDS_JOBS and context.level >= levels.SUPPRESSION, stored.suppressed_workflow
+    ends_jobs, workflow = action.kind in ENDS_JOBS, stored.suppressed_workflow
     namespaces: set[str] = set()
     deleted = command.items[:SLICE_ITEMS] if action.kind == bulk_pb2.BULK_KIND_DELETE_JOBS else []
     with delete.batch(context, deleted) as deferred:
@@ -316,7 +316,6 @@ def check_due_jobs(action: bulk_pb2.BulkAction, newest_job: int, level: int) -> 
     if not action.HasField("due_jobs"):
         return
     due, field = action.due_jobs, "action.due_jobs"
-    levels.require(levels.BULK_CANCEL_OF_DUE_JOBS, level, field=field)
     if action.kind != bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS:
         raise InvalidField("is only for CANCEL_EXECUTIONS", field=field)
     is_time = 0 <= due.due_time.seconds < _LAST_SECOND and 0 <= due.due_time.nanos < 1_000_000_000
@@ -326,8 +325,7 @@ def check_due_jobs(action: bulk_pb2.BulkAction, newest_job: int, level: int) -> 
 
 def _end(context: ApplyContext, stored: command_pb2.StoredBulkAction, state: bulk_pb2.BulkState) -> None:
     _suppress_workflow(context, stored, 0)
-    if context.level >= levels.HIDDEN_SEARCH_TEXTS:
-        search_texts.hide_in_action(stored)
+    search_texts.hide_in_action(stored)
     stored.status.state = state
     stored.status.end_time.FromMilliseconds(context.now_ms)
     _put(context, stored)

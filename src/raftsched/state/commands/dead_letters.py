@@ -7,7 +7,6 @@ the execution stays in the state DEAD_LETTER, but leaves the index of dead lette
 from collections.abc import Iterable
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import ExecutionNotFound, IllegalTransition, InvalidField, NotDeadLetter
 from raftsched.model.limits import REPLAY_MAX_EXECUTIONS, SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.transitions import ExecutionState
@@ -64,7 +63,7 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
         # This comes after the families are updated, so that a replay does not wait for orphans that it takes over.
         packed_job = keys.pack_id(old.job)
         deferral.admit(context, packed_job, job_rows[packed_job], keys.pack_id(replays[execution_key]))
-        if command.keep_progress and context.level >= levels.REPLAYS_KEEP_PROGRESS:
+        if command.keep_progress:
             notes.copy_progress(context, execution_key, keys.pack_id(replays[execution_key]))
     for packed_job in outdated:
         cancel_now(context, [packed_job], worker_pb2.CANCEL_REASON_REPLACED)
@@ -204,8 +203,6 @@ def _in_running_order(
 ) -> list[bytes]:
     """Returns the distinct dead letters as asked, but those of a job that limits overlap by their scheduled times."""
     distinct = list(dict.fromkeys(asked))
-    if context.level < levels.DEFERRED_OVERLAP:
-        return distinct
     newest_first: dict[bytes, list[bytes]] = {
         packed_job: []
         for packed_job, job_row in job_rows.items()

@@ -10,12 +10,12 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.commands import cancelled_backlog, delete, restamp, run_timeouts, schedules, sessions, set_level
+from raftsched.state.commands import cancelled_backlog, delete, restamp, run_timeouts, schedules, sessions
 from raftsched.state.commands.named_schedules import rerouting
 from raftsched.state.commands.rewind.slices import continue_rewind
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
-from raftsched.state.rules.executions import borrowing
+from raftsched.state.rules.executions import borrowing, namespace_lanes
 from raftsched.state.rules.firing import backfill_slices
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.retention import compaction
@@ -67,8 +67,7 @@ def next_deadline_ms(context: ApplyContext, grace_ms: int = 0, deferred: Deferre
     if (
         context.rewind.phase
         or schedules.has_stampable(context)
-        or set_level.is_migrating(context)
-        or (not deferred.checksums and set_level.lacks_checksums(context))
+        or context.catalog.moves_lanes
         or restamp.is_in_progress(context)
         or not context.graph.is_empty
         or (context.writer.has_rows(context.tables.families) and families.has_work(context.writer))
@@ -113,9 +112,8 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
                 break
     continue_rewind(context, min(command.limit, MAX_DEADLINES))
     schedules.stamp_some(context, min(command.limit, MAX_DEADLINES))
-    set_level.migrate_some(context, command.limit, BACKGROUND_ROWS)
-    if not command.defers_checksums:
-        set_level.add_checksums(context, command.limit)
+    if command.limit:
+        namespace_lanes.finish(context)
     restamp.restamp_some(context, min(command.limit, MAX_DEADLINES))
     return Done()
 

@@ -24,7 +24,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import lru_cache
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateForbids, KeyNotOwned, LeaseOver
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.commands.acknowledge import apply_started
@@ -98,7 +98,7 @@ class _Changes:
         ):
             return _not_granted(found)
         expiry_ms, occurrence = context.now_ms + keep_ms, b""
-        if command.keep_while_unfinished and context.level >= levels.DEDUP_WHILE_UNFINISHED:
+        if command.keep_while_unfinished:
             (execution_row,) = context.executions.get_all([keys.pack_id(execution)])
             occurrence = execution_row[rows.EXECUTION_JOB] + execution_row[rows.EXECUTION_SCHEDULED_FOR]
         is_start = command.records_start
@@ -147,10 +147,9 @@ class _Changes:
             return _DONE
         execution, token = (replaced.execution, replaced.token) if replaced else (0, 0)
         row = DedupRow(context.now_ms + keep_ms, keep_ms, execution, token, True, command.result)
-        if context.level >= levels.KEY_VALUES:
-            # The token would differ between ChangeKeys and single commands. The shift avoids the times of expiry.
-            version = dedup_rows.next_version(found, context.now_ms << 16)
-            row = row._replace(version=version, writers=found.writers if found else b"")
+        # The token would differ between ChangeKeys and single commands. The shift avoids the times of expiry.
+        version = dedup_rows.next_version(found, context.now_ms << 16)
+        row = row._replace(version=version, writers=found.writers if found else b"")
         self.changed[row_key] = row
         return _DONE
 

@@ -8,7 +8,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import JobNotFound, JobStateForbids
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.cancel import apply_cancel_job
@@ -47,7 +46,7 @@ Deferred = dict[bytes, bytes] | None
 @contextmanager
 def batch(context: ApplyContext, jobs: Sequence[int]) -> Iterator[Deferred]:
     """Wraps the deletes of some of these jobs, which share the fixed cost of removing executions."""
-    deferred: Deferred = {} if context.level >= levels.BATCHED_DELETES else None
+    deferred: Deferred = {}
     with context.writer.prefetching("payloads", arrays.ints([job for job in jobs if job <= context.state.jobs])):
         yield deferred
     if deferred:

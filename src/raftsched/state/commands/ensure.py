@@ -10,7 +10,7 @@ from collections.abc import Callable, Container, Sequence
 
 from raftsched.common.schedule_owners import is_named_schedule
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import (
     EtagMismatch,
     InvalidField,
@@ -65,7 +65,7 @@ def ensure_with(
         raise EtagMismatch()
     for one in change.updates:
         update.check_update(context, one)
-    if change.HasField("is_dormant") and context.level >= levels.DORMANT_SCHEDULES:
+    if change.HasField("is_dormant"):
         _set_dormant(context, change)
     for one in change.updates:
         update.write_update(context, one)
@@ -117,7 +117,7 @@ def _name_workflow(context: ApplyContext, declared: command_pb2.Declaration, *, 
     workflows had the name before it.
     """
     writer, table, key = context.writer, context.tables.declared, declared_keys.workflow_name(declared.id)
-    if context.level >= levels.NAME_HISTORY and not is_created and writer.get(table, key) is None:
+    if not is_created and writer.get(table, key) is None:
         writer.put(table, declared_keys.adopted(declared.id), id_columns.pack_ids((context.state.jobs, context.token)))
     named = command_pb2.Declaration(kind=declared.kind, namespace=declared.namespace, name=declared.name)
     writer.put(table, key, named.SerializeToString())
@@ -175,7 +175,7 @@ def _create(context: ApplyContext, change: command_pb2.Ensure, replaced: range) 
 def early_tick_of_pruned(context: ApplyContext, packed_job: bytes) -> int:
     """Returns the future tick that the job has processed early because of its jitter, if it is pruned. Otherwise 0."""
     is_pruned = retirement_flags.flag_of(context.writer, packed_job) == retirement_flags.PRUNED
-    if context.level < levels.TICKS_OUTLAST_PRUNES or not is_pruned:
+    if not is_pruned:
         return 0
     job_row = job_table.get(context.writer, packed_job)
     if job_row is None or job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:

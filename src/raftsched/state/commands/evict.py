@@ -9,7 +9,6 @@ From level 6 on, a command belongs to a stage (model/size_budget.py), and each s
 """
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.size_budget import Stage
 from raftsched.state.commands import retention
 from raftsched.state.context import ApplyContext
@@ -37,7 +36,7 @@ def apply_evict(context: ApplyContext, command: command_pb2.Evict) -> Evicted:
     until_ms = min(max(until_ms, eviction.latest_fired_ms), context.now_ms)
     row = eviction_rows.EvictionRow(front, 0 if has_revisited_all else revisit, until_ms)
     eviction_rows.put_progress(context.writer, stage, row)
-    if eviction.removed and not stage.spares_own_retention and context.level >= levels.STAGED_EVICTION:
+    if eviction.removed and not stage.spares_own_retention:
         eviction_rows.put_own_evicted(context.writer, context.now_ms)
     retention.request_sweep(context, before)
     # The leader's next measurement must show the gain, or it would evict further executions for the same excess.

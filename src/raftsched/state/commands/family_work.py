@@ -11,7 +11,6 @@ from collections.abc import Callable
 from itertools import islice
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.dead_letters import apply_replay_dead_letters
 from raftsched.state.commands.fire import fire_created
@@ -90,7 +89,7 @@ def _forget_journal(context: ApplyContext, journal: int, _value: bytes) -> None:
     writer, deleted, size_bytes = context.writer, [], 0
     for key, value in islice(families.scan(writer, families.key_of(families.JOURNAL, journal)), AT_ONCE):
         deleted.append(key)
-        if context.level >= levels.LARGE_STEPS and (size_bytes := size_bytes + len(value)) >= _BYTES_AT_ONCE:
+        if (size_bytes := size_bytes + len(value)) >= _BYTES_AT_ONCE:
             break
     writer.read_bytes += size_bytes
     writer.delete_many(context.tables.families, deleted)

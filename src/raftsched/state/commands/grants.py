@@ -11,7 +11,7 @@ them. From level 4 on, the state machine also keeps these invariants, whatever t
 from dataclasses import replace
 
 from raftsched.internal.v1 import grants_pb2
-from raftsched.model import grant_changes, grants, levels
+from raftsched.model import grant_changes, grants
 from raftsched.model.alerts import to_timestamp
 from raftsched.model.errors import GrantNotFound, InvalidField, NameTaken
 from raftsched.model.limits import DAY_MS
@@ -46,12 +46,9 @@ def apply_put_grant(context: ApplyContext, command: grants_pb2.PutGrant) -> Done
         what = "another grant's token" if is_current else "a token that was revoked or replaced under another name"
         raise InvalidField(f"is the hash of {what}; make a new token", field="token_sha256")
     is_full = old is None and len(access.by_name) >= grants.GRANTS_MAX
-    if is_full and (context.level < levels.GRANT_LIFECYCLE or not forget_expired(context, context.now_ms, 1)):
+    if is_full and (not forget_expired(context, context.now_ms, 1)):
         raise InvalidField(f"there are {grants.GRANTS_MAX:,} grants already; revoke one first", field="grant")
     command.grant.create_time.FromMilliseconds(context.now_ms)
-    if context.level < levels.GRANT_LIFECYCLE:
-        _store(context, command)
-        return Done()
     new = grants_pb2.PutGrant(grant=command.grant, token_sha256=token)
     if old is not None:
         new.replaced.extend(_overlapping(context, command, old))
@@ -79,11 +76,10 @@ def apply_revoke_grant(context: ApplyContext, command: grants_pb2.RevokeGrant) -
     stored = others.pop(command.name, None)
     if stored is None or command.namespace not in ("", stored.grant.namespace):
         raise GrantNotFound(field="name")
-    if context.level >= levels.LAST_ADMIN_GUARD:
-        grant_changes.check_revocation(context.access.by_name, context.access.mode, command, context.now_ms)
-        former = grants_pb2.PutGrant(grant=stored.grant)
-        former.grant.create_time.FromMilliseconds(context.now_ms)
-        _remember_revoked(context, stored.token_sha256, former.SerializeToString(deterministic=True))
+    grant_changes.check_revocation(context.access.by_name, context.access.mode, command, context.now_ms)
+    former = grants_pb2.PutGrant(grant=stored.grant)
+    former.grant.create_time.FromMilliseconds(context.now_ms)
+    _remember_revoked(context, stored.token_sha256, former.SerializeToString(deterministic=True))
     context.writer.delete(context.tables.meta, _key(command.name))
     context.access = replace(context.access, by_name=others)
     return Done()
@@ -93,8 +89,7 @@ def apply_set_access_mode(context: ApplyContext, command: grants_pb2.SetAccessMo
     """Sets whether roles are ignored, only observed, or enforced. Raises InvalidField."""
     if not command.mode or command.mode not in access_pb2.AccessMode.values():
         raise InvalidField("must be OPEN, OBSERVE or ENFORCE", field="mode")
-    if context.level >= levels.LAST_ADMIN_GUARD:
-        grant_changes.check_mode_change(context.access.by_name, context.access.mode, command, context.now_ms)
+    grant_changes.check_mode_change(context.access.by_name, context.access.mode, command, context.now_ms)
     if command.mode != context.access.mode:
         context.writer.put(context.tables.meta, meta_keys.META_ACCESS_MODE, bytes((command.mode,)))
         context.access = replace(context.access, mode=command.mode)
@@ -128,8 +123,6 @@ def _check(command: grants_pb2.PutGrant, level: int) -> None:
 def _check_replaceable(context: ApplyContext, command: grants_pb2.PutGrant, stored: grants_pb2.PutGrant) -> None:
     """Raises NameTaken unless the command asks for a replacement or `stored` has expired. Raises PermissionDenied."""
     old = stored.grant
-    if context.level < levels.GRANT_LIFECYCLE:
-        raise NameTaken(f"A grant has the name {old.name!r}; revoke it, or choose another name.", field="grant.name")
     if not command.replace and not grants.has_expired(old, context.now_ms):
         raise NameTaken(f"A grant has the name {old.name!r}; replace it, or choose another name.", field="grant.name")
     if command.HasField("namespace_admin"):

@@ -1,7 +1,7 @@
 """Applies the leader's changes to the cluster itself: the start of its term, the members, and the shard owners."""
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import circuit_settings, levels, limits
+from raftsched.model import circuit_settings, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
@@ -23,8 +23,7 @@ def apply_leader_started(context: ApplyContext, command: command_pb2.LeaderStart
         context.circuit_settings = command_pb2.CircuitSettings.FromString(stored)
     floor_ms = context.now_ms + command.session_grace_ms
     context.state.session_floor_ms = max(context.state.session_floor_ms, floor_ms)
-    if context.level >= levels.LEADER_START_TIME:
-        context.writer.put(context.tables.meta, meta_keys.META_LEADER_STARTED, keys.pack_id(context.now_ms))
+    context.writer.put(context.tables.meta, meta_keys.META_LEADER_STARTED, keys.pack_id(context.now_ms))
     return Done()
 
 

@@ -11,7 +11,6 @@ extends to them. `pause_job`, which pauses one job, is in rules/stopping/pausing
 from operator import attrgetter
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import JobStateForbids
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import schedules
@@ -112,8 +111,7 @@ def skips_missed_ticks(context: ApplyContext, packed_job: bytes, job_row: bytes)
     """Whether the job is a named schedule that has not asked to catch up after a pause."""
     profile, name = context.catalog.profile(job_row[rows.JOB_PROFILE]).message, rows.job_name(job_row)
     return (
-        context.level >= levels.NAMED_SCHEDULES
-        and profile.catch_up != job_pb2.CATCH_UP_POLICY_ALL
+        profile.catch_up != job_pb2.CATCH_UP_POLICY_ALL
         and schedule_records.is_saved_by_name(context.writer, packed_job, profile.namespace, name)
         and not schedule_records.stored_or_implied(context.writer, packed_job, name, profile).catches_up
     )

@@ -8,7 +8,7 @@ name.
 from dataclasses import replace
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, LimitStored
@@ -42,7 +42,7 @@ def apply_put_limit(context: ApplyContext, command: command_pb2.PutLimit) -> Lim
     value = context.writer.get(context.tables.limits, key)
     if value is None and len(context.limits) >= limits.LIMITS_MAX:
         raise InvalidField(f"there are {limits.LIMITS_MAX:,} limits already; delete one first", field="limit")
-    if key == DEFAULT_KEY and context.level >= levels.DEFAULT_TENANT_LIMIT:
+    if key == DEFAULT_KEY:
         return _put_default(context, command, value)
     kind, slot_of = _SCOPES[command.scope]
     number = context.catalog.intern(kind, command.name)

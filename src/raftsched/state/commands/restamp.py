@@ -11,7 +11,6 @@ from dataclasses import dataclass, field
 from itertools import islice
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.commands import schedules
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.schedule_interning import tick_table
@@ -66,9 +65,8 @@ def apply_replace_ticks(context: ApplyContext, command: command_pb2.ReplaceTicks
     writer.put(tables.meta, since, min(keys.pack_id(after_ms), writer.get(tables.meta, since) or keys.LAST_ID))
     writer.put(tables.meta, meta_keys.META_RESTAMPING, keys.pack_id(0))
     schedules.request_stamping(context, schedule)
-    if context.level >= levels.TRIM_AT_RESTAMP:
-        # If a calendar changes often, its schedules never run out of ticks, so no ExtendTicks would trim them.
-        schedules.trim(context, schedule)
+    # If a calendar changes often, its schedules never run out of ticks, so no ExtendTicks would trim them.
+    schedules.trim(context, schedule)
     return Done()
 
 

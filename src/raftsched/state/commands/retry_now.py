@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, sleeps
+from raftsched.model import sleeps
 from raftsched.model.errors import ExecutionNotFound, InvalidField, NoRetryWaiting
 from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
 from raftsched.model.transitions import ExecutionState
@@ -90,7 +90,7 @@ def _awaited(context: ApplyContext, execution_key: bytes, execution_row: bytes) 
         return "its scheduled time, or for another job with its job key"
     if (wait := _suspending_wait(context, execution_key, execution_row)) is None:
         return ""
-    if context.level < levels.STEPS_RETRIED_NOW or not sleeps.is_sleep(wait.signals):
+    if not sleeps.is_sleep(wait.signals):
         return "its children or for a signal"
     return "" if sleeps.is_pause(wait.signals) else "the end of a sleep"
 

@@ -4,11 +4,8 @@ From level 6 on, a timeout needs proof that the handler ran (`_proven`). A lease
 lost, which costs no attempt (rules/executions/failures.py).
 """
 
-from dataclasses import replace
-
 import numpy as np
 
-from raftsched.model import levels
 from raftsched.model.retry import RUN_TIMEOUT_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
@@ -55,23 +52,14 @@ def expire(context: ApplyContext, key: bytes) -> None:
     if not (over := proven):
         return
     awaited = {}
-    if context.level >= levels.STOPPING_HANDLERS:
-        awaited = stopping_handlers.end_leases(context, ExecutionBatch.of_rows(*zip(*over, strict=True)))
-    else:
-        lease_blocks.remove(context, lease, b"".join([execution_key for execution_key, _ in over]))
+    awaited = stopping_handlers.end_leases(context, ExecutionBatch.of_rows(*zip(*over, strict=True)))
     error = f"run timeout of {timeout_ms} ms exceeded"
     failure = failures.Failure(0, time_ms, error, classes=(RUN_TIMEOUT_CLASS,))
-    if context.level >= levels.EXECUTION_BLOCKS:
-        ended = ExecutionBatch.of_rows(*zip(*sorted(over), strict=True)).changed(ended_ms=time_ms)
-        if context.level >= levels.PROVEN_TIMEOUTS:
-            ended = ended.changed(ended_ms=np.maximum(ended["started_ms"] + timeout_ms, time_ms))
-        batch_failures.fail(context, ended, [error.encode()] * len(over), [failure] * len(over))
-        # Few rows are written for a whole lease block, but each execution counts against the command's budget.
-        context.writer.written_rows += len(over)
-    else:
-        for execution_key, execution_row in over:
-            started_ms = rows.ExecutionRow.unpack(execution_row).started_ms
-            failures.fail(context, execution_key, execution_row, replace(failure, started_ms=started_ms))
+    ended = ExecutionBatch.of_rows(*zip(*sorted(over), strict=True)).changed(ended_ms=time_ms)
+    ended = ended.changed(ended_ms=np.maximum(ended["started_ms"] + timeout_ms, time_ms))
+    batch_failures.fail(context, ended, [error.encode()] * len(over), [failure] * len(over))
+    # Few rows are written for a whole lease block, but each execution counts against the command's budget.
+    context.writer.written_rows += len(over)
     executions = [keys.unpack_id(execution_key) for execution_key, _ in over]
     reason = worker_pb2.CANCEL_REASON_RUN_TIMEOUT
     context.effects.leases_ended.append(LeaseEnded(session, token, executions, reason, awaited))
@@ -85,9 +73,7 @@ def _proven(
     The others may never have arrived, or their worker may have died in time. They then only lose their lease. Below
     level 6, only a timeout that rules out a retry needs a heartbeat, and any heartbeat after `time_ms` will do.
     """
-    is_silent = context.level >= levels.SILENT_WORKER_TIMEOUTS and session.renewed_ms < time_ms
-    if context.level < levels.PROVEN_TIMEOUTS:
-        return [] if is_silent and any(failures.may_end_by_timeout(context, row) for _, row in over) else over
+    is_silent = session.renewed_ms < time_ms
     proven = (
         [] if is_silent else [one for one in over if _began_by_ms(session, one[1]) + timeout_ms <= session.renewed_ms]
     )
@@ -124,4 +110,4 @@ def _put_timer(context: ApplyContext, again_ms: int, session: int, token: int, t
 
 
 def report_grace_ms(context: ApplyContext) -> int:
-    return REPORT_GRACE_MS if context.level >= levels.REPORT_GRACE else 0
+    return REPORT_GRACE_MS

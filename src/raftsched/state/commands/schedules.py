@@ -9,7 +9,7 @@ they become COMPLETED instead. A job that was cancelled meanwhile gets its misse
 from collections.abc import Sequence
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.catalog import Schedule
@@ -37,7 +37,7 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
     """
     # After an outage, the leader omits the ticks that are too old to catch up on. The one tick before that gap is
     # stored, and `ticks_ms` continues after the gap.
-    is_after_outage = bool(command.before_omitted_ms) and context.level >= levels.OUTAGE_LOOKBACK
+    is_after_outage = bool(command.before_omitted_ms)
     before_gap_ms = [command.before_omitted_ms] if is_after_outage else []
     check_ticks([*before_gap_ms, *command.ticks_ms], "ticks_ms", after_ms=command.after_ms)
     if command.omitted > keys.MAX_MS // limits.SECOND_MS:
@@ -134,7 +134,7 @@ def _stamp_jobs(context: ApplyContext, schedule: Schedule, awaiting_keys: list[b
             if not is_paused:
                 due_jobs.append(job)
                 due_ms.append(profile.due_ms(job, next_ms))
-            elif context.level >= levels.OUTAGE_LOOKBACK:
+            else:
                 # Correct the saved sequence number of the job's next tick. The pause assumed that this tick directly
                 # follows the table's last one, but it comes later if the job was created after an outage.
                 extra = keys.extra(key[keys.AWAITING_TICKS_JOB], keys.EXTRA_TICK_NUMBER)
@@ -147,7 +147,7 @@ def _stamp_jobs(context: ApplyContext, schedule: Schedule, awaiting_keys: list[b
             gone.append(key)
     if gone:
         writer.delete_many(tables.awaiting_ticks, gone)
-        context.job_writer.put_heads(writer, packed_jobs, job_values)
+        job_table.put_heads(writer, packed_jobs, job_values)
         context.due.put_jobs(due_jobs, due_ms, rows.DUE_TICK)
 
 

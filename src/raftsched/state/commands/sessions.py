@@ -11,7 +11,7 @@ from dataclasses import replace
 import numpy as np
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.alerts import ERROR_MAX_LENGTH
 from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HandlerSet
@@ -49,7 +49,7 @@ def apply_open_session(context: ApplyContext, command: command_pb2.OpenSession) 
     _check_queues(command.queues)
     if not 1 <= command.ttl_ms <= limits.DAY_MS:
         raise InvalidField(f"must be 1–{limits.DAY_MS:,} ms", field="ttl_ms")
-    namespace = command.namespace if context.level >= levels.NAMESPACE_SESSIONS else ""
+    namespace = command.namespace
     if len(namespace) > limits.NAMESPACE_MAX_LENGTH:
         raise InvalidField(f"must be at most {limits.NAMESPACE_MAX_LENGTH} characters", field="namespace")
     context.state.sessions += 1
@@ -120,7 +120,7 @@ def apply_name_handlers(context: ApplyContext, command: command_pb2.NameHandlers
     A worker may connect to several nodes, and each connection sends this command. Adding rather than replacing makes
     the result independent of their order. Raises InvalidField.
     """
-    accepts_large = command.accepts_large_payloads and context.level >= levels.LARGE_VALUES
+    accepts_large = command.accepts_large_payloads
     pool = _merged_pool(context, command) if command.HasField("slot_pool") else None
     if not (command.handlers or accepts_large or pool) or any(
         not 1 <= len(name) <= limits.HANDLER_MAX_LENGTH or "\0" in name
@@ -161,7 +161,7 @@ def apply_close_session(context: ApplyContext, command: command_pb2.CloseSession
     If it has very many leases, the leader's timer command, Tick, ends the rest later.
     """
     if command.session in context.sessions:
-        if command.all_reported and context.level >= levels.RELEASE_AT_CLOSE:
+        if command.all_reported:
             _release_unstarted(context, command.session)
         end(context, command.session, Budget(context.writer), crashed=False)
     return Done()
@@ -276,7 +276,7 @@ def _leases_at_crash(context: ApplyContext, session: int) -> int:
 
     The number determines how many suspects may later share a worker; see model/suspicion.py.
     """
-    return lease_blocks.count_leased(context, session) if context.level >= levels.SUSPECTS else 0
+    return lease_blocks.count_leased(context, session)
 
 
 def _was_frozen(context: ApplyContext, row: rows.SessionRow) -> bool:
@@ -302,7 +302,7 @@ def _end_later(context: ApplyContext, session: int, lost: list[LeaseEnded]) -> N
 
 def _renew(context: ApplyContext, renewal: command_pb2.RenewSession, row: rows.SessionRow) -> None:
     renewed = row.renewed(context.now_ms, renewal.sequence, renewal.is_stalled, renewal.warning[:ERROR_MAX_LENGTH])
-    if renewal.draining and context.level >= levels.DRAINING_SESSIONS:
+    if renewal.draining:
         renewed = replace(renewed, draining=True)
         declare_tasks.withdraw(context, renewal.session)
     if renewal.claims_starts and not row.claims_starts:
@@ -352,18 +352,17 @@ def _lose_block(
         return []
     session, token = keys.unpack_pair(key)
     ended = lost = block.executions
-    if context.level >= levels.AT_MOST_ONCE:
-        leased = context.executions.read(np.sort(arrays.unpack(block.executions)))
-        if (graces_ms := absence.graces_ms(context, context.sessions[session], leased)) is not None:
-            has_begun = at_most_once.have_begun(context, leased) | is_in(leased, [ExecutionState.RUNNING])
-            expired_for_ms = context.now_ms - context.sessions[session].expiry_ms
-            is_kept = has_begun & (graces_ms > max(expired_for_ms, 0)) & (kept_ms is not None)
-            is_released = (graces_ms > 0) & ~has_begun
-            if kept_ms is not None:
-                kept_ms.update(graces_ms[is_kept].tolist())
-            if released := leased.where(is_released):
-                acknowledge.release(context, released)
-            ended, lost = arrays.pack(leased.ids[~is_kept]), arrays.pack(leased.ids[~is_kept & ~is_released])
+    leased = context.executions.read(np.sort(arrays.unpack(block.executions)))
+    if (graces_ms := absence.graces_ms(context, context.sessions[session], leased)) is not None:
+        has_begun = at_most_once.have_begun(context, leased) | is_in(leased, [ExecutionState.RUNNING])
+        expired_for_ms = context.now_ms - context.sessions[session].expiry_ms
+        is_kept = has_begun & (graces_ms > max(expired_for_ms, 0)) & (kept_ms is not None)
+        is_released = (graces_ms > 0) & ~has_begun
+        if kept_ms is not None:
+            kept_ms.update(graces_ms[is_kept].tolist())
+        if released := leased.where(is_released):
+            acknowledge.release(context, released)
+        ended, lost = arrays.pack(leased.ids[~is_kept]), arrays.pack(leased.ids[~is_kept & ~is_released])
     if numbers := id_columns.split_ids(lost):
         found = context.executions.get_all(numbers)
         lease_blocks.remove(context, key, lost)

@@ -17,7 +17,6 @@ from dataclasses import dataclass, replace
 import lmdb
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.commands import declare_tasks
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Reclaimed
@@ -107,7 +106,7 @@ def is_due(context: ApplyContext) -> bool:
     marks = context.catalog.marks
     if marks.position is not None or not marks.is_empty:
         return True
-    return context.level >= levels.SWEEP and not marks.is_swept and context.writer.has_rows(context.tables.interned)
+    return not marks.is_swept and context.writer.has_rows(context.tables.interned)
 
 
 def begin_level(context: ApplyContext) -> None:
@@ -146,11 +145,11 @@ def _beginning(context: ApplyContext, number: int) -> SweepRow:
 
 def _scan(context: ApplyContext, table: lmdb._Database, first: bytes) -> Iterator[_Row]:
     if table is context.tables.executions:
-        return context.executions.scan(first, needs_tails=context.level < levels.REPACKING)
+        return context.executions.scan(first, needs_tails=False)
     if table is context.tables.jobs:
         return job_table.scan(context.writer, first)
     cursor = context.writer.cursor(table)
-    if table is context.tables.extras and context.level >= levels.READ_BUDGETS:
+    if table is context.tables.extras:
         return _without_payloads(cursor, first)
     return cursor.iternext() if cursor.set_range(first) else iter(())
 
@@ -276,8 +275,6 @@ def _remove_round_robin_cursors(context: ApplyContext, found: list[_Row], work: 
             names.append(keys.interned_text(keys.TENANT, keys.unpack_small_id(tenant)))
         if len(context.writer.get_many(context.tables.interned, names)) < len(names):
             context.writer.delete(context.tables.meta, key)
-            for lanes in context.earlier_lanes():
-                lanes.forget_cursor(prefix)
             work.removed += 1
 
 

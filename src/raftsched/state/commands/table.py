@@ -27,6 +27,7 @@ from raftsched.state.commands.cancel_execution import apply_cancel_execution, ap
 from raftsched.state.commands.claim_starts import apply_claim_starts
 from raftsched.state.commands.close_circuits import apply_close_circuits
 from raftsched.state.commands.create import apply_create_jobs, apply_intern_profiles
+from raftsched.state.commands.create_each import apply_create_each
 from raftsched.state.commands.create_many import apply_create_many
 from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
 from raftsched.state.commands.declare_tasks import apply_declare_tasks, apply_report_schedules
@@ -63,7 +64,14 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Result
 from raftsched.state.rules import expiry
-from raftsched.state.rules.children import cancelling, counting, journal, signals, spawning, wait_entries
+from raftsched.state.rules.children import (
+    cancelling,
+    counting,
+    journal,
+    signals,
+    spawning,
+    unjournaled_waits,
+)
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.job_keys import holders, outdating, places
 from raftsched.state.rules.metrics import event_counters
@@ -145,7 +153,8 @@ APPLY: dict[str, Apply] = {
     "set_access_mode": grants.apply_set_access_mode,
     "intern_profiles": apply_intern_profiles,
     "spawn_children": spawning.apply_spawn_children,
-    "check_wait": wait_entries.apply_check_wait,
+    "check_wait": unjournaled_waits.apply_check_wait,
+    "create_each": apply_create_each,
     "cancel_children": cancelling.apply_cancel_children,
     "cancel_jobs_by_key": apply_cancel_jobs_by_key,
     "signal_job": signals.apply_signal_job,

@@ -4,7 +4,6 @@ The job's overlap policy applies to that run, unless the command sets `ignore_ov
 """
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateForbids, OverlapRefused
 from raftsched.model.limits import CONTENT_TYPE_MAX_LENGTH, REQUEST_ID_MAX_LENGTH, payload_max_bytes
 from raftsched.state.context import ApplyContext
@@ -34,8 +33,6 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
         raise InvalidField(f"is larger than {max_bytes} bytes", field="payload")
     if len(command.key) > REQUEST_ID_MAX_LENGTH:
         raise InvalidField(f"must be at most {REQUEST_ID_MAX_LENGTH} characters", field="request_id")
-    if context.level < levels.TOMBSTONES:
-        job_lookup.find(context, command.job)
     remembered = keys.trigger(keys.pack_id(command.job), command.key)
     known = context.writer.get(context.tables.idempotency, remembered) if command.key else None
     fingerprint = _fingerprint(context, command)
@@ -86,7 +83,7 @@ def _profile_of_payload(context: ApplyContext, job_row: bytes, command: command_
     The content type is part of the profile. Choosing the profile now keeps the type right for this payload, even if the
     job is updated while the occurrence waits in the overlap queue.
     """
-    if context.level < levels.OWN_PAYLOAD_TYPES or not command.HasField("payload"):
+    if not command.HasField("payload"):
         return None
     if len(command.content_type) > CONTENT_TYPE_MAX_LENGTH:
         raise InvalidField(f"must be at most {CONTENT_TYPE_MAX_LENGTH} characters", field="content_type")
@@ -99,9 +96,7 @@ def _profile_of_payload(context: ApplyContext, job_row: bytes, command: command_
 
 def _fingerprint(context: ApplyContext, command: command_pb2.TriggerJob) -> bytes:
     flags = bytes((command.HasField("payload"), command.ignore_overlap, command.refuse_overlap))
-    stated = (
-        [command.content_type.encode()] if command.is_type_stated and context.level >= levels.OWN_PAYLOAD_TYPES else []
-    )
+    stated = [command.content_type.encode()] if command.is_type_stated else []
     return keys.digest_key((flags, command.payload, *stated))[: idempotency_keys.FINGERPRINT_BYTES]
 
 

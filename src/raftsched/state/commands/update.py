@@ -6,7 +6,6 @@ same steps to pass a schedule from a job to its successor.
 """
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import EtagMismatch, InvalidField, JobStateForbids, NameTaken
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.schedule import next_interval_tick
@@ -86,7 +85,7 @@ def write_update(context: ApplyContext, command: command_pb2.UpdateJob, *, is_sa
         if has_course:
             last_run.remember(context, packed_job, job_row)
         schedule_end.leave_schedule(context, packed_job, job_row)
-        if not settings.schedules and context.level >= levels.BACKFILLS_END_WITH_JOB:
+        if not settings.schedules:
             backfills.cancel_running(context, packed_job)
     # If the payload changes, each unfinished execution gets a copy of the old one. That includes the executions just
     # fired for the old schedule, which were due before the update.
@@ -122,8 +121,6 @@ def write_update(context: ApplyContext, command: command_pb2.UpdateJob, *, is_sa
 
 def _is_paused_while_completed(context: ApplyContext, packed_job: bytes) -> bool:
     """Whether a COMPLETED job is paused, individually or with its workflow. Its state field cannot show that."""
-    if context.level < levels.PAUSES_OF_IDLE_JOBS:
-        return False
     workflow = workflows.workflow_of(context, packed_job)
     return completed_pause.is_paused(context, packed_job) or bool(
         workflow and workflows.has_only_paused_steps(context, workflow)

@@ -4,7 +4,6 @@ The nodes then compare their hashes, to detect corruption or divergence.
 """
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import VerificationStarted
 from raftsched.store import keys
@@ -14,8 +13,7 @@ from raftsched.store.meta import meta_keys
 def apply_verify(context: ApplyContext, command: command_pb2.Verify) -> VerificationStarted:  # noqa: ARG001
     """Requests the verification and records its time. A background thread does the hashing (node/verification.py)."""
     context.effects.verify = True
-    if context.level >= levels.VERIFICATION_TIME:
-        begin_interval(context)
+    begin_interval(context)
     return VerificationStarted(context.index)
 
 

@@ -8,7 +8,6 @@ state/commands/sweep.py removes the interned rows that nothing refers to any mor
 from collections.abc import Mapping, Sequence
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.state.memory.interned_ids import free_ids
 from raftsched.state.memory.interning import Interner
@@ -16,7 +15,7 @@ from raftsched.state.memory.profile_cache import ProfileCache
 from raftsched.state.memory.profiles import Profile
 from raftsched.state.memory.sweep_marks import SweepMarks
 from raftsched.store import keys, rows
-from raftsched.store.environment import Reader, level_of
+from raftsched.store.environment import Reader
 from raftsched.store.jobs import profile_rows
 from raftsched.store.meta import meta_keys, meta_rows, sweep_rows
 from raftsched.store.queues import lane_keys
@@ -188,8 +187,6 @@ class Catalog(ProfileCache):
         newest = self._state.profiles, self._state.schedules
         if max(*counts, *newest) < MOST_INTERNED:
             return
-        if level_of(self._writer) < levels.REUSED_IDS:
-            counts = newest
         for is_known, field, given, count in (
             (self._interner.has_profile, "profiles", profiles, counts[0]),
             (self._has_schedule, "schedules", schedules, counts[1]),
@@ -222,11 +219,7 @@ class Catalog(ProfileCache):
         for number in profile_ids:
             if (known := self._sole_lane(queue)) == b"":
                 return
-            end = (
-                lane_keys.LANE_BYTES
-                if level_of(self._writer) >= levels.SHARED_WITHIN_TENANT
-                else lane_keys.TENANT_QUEUE_BYTES
-            )
+            end = lane_keys.LANE_BYTES
             if known != (lane := self.by_id([number])[0].lane[lane_keys.QUEUE_BYTES : end]):
                 self._sole_lanes[queue] = b"" if known else lane
                 self._writer.put(self._tables.meta, meta_keys.meta_sole_lane(queue), self._sole_lanes[queue] or b"")

@@ -8,7 +8,6 @@ fired: its due time, or its creation if that is later.
 
 from collections.abc import Iterator
 
-from raftsched.model import levels
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.queries.backlogs import due_ranges
 from raftsched.state.queries.jobs import get_profile, jitter_of, last_execution_row
@@ -16,14 +15,14 @@ from raftsched.state.queries.search import contents, jobs
 from raftsched.state.queries.search.matchers import DECODE_COST, LOOKUP_COST, ExecutionMatcher
 from raftsched.state.queries.search.progress import Progress
 from raftsched.store import keys, rows
-from raftsched.store.environment import View, level_of
+from raftsched.store.environment import View
 from raftsched.v1 import bulk_pb2, job_pb2
 
 
 def due_now(view: View, action: bulk_pb2.BulkAction, now_ms: int) -> bulk_pb2.DueJobs | None:
     """Returns the action's `due_jobs` as of now; None if no job is due, or the filter can match none of them."""
     wanted, matcher = action.executions, ExecutionMatcher(view, action.executions)
-    if action.kind != bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS or level_of(view) < levels.BULK_CANCEL_OF_DUE_JOBS:
+    if action.kind != bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS:
         return None
     due_ms = min(now_ms, matcher.until_ms - 1)
     if wanted.error_class or wanted.error_contains or wanted.failure_group or due_ms < matcher.since_ms:

@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from functools import cache
 from itertools import islice, takewhile
 
-from raftsched.model import levels
 from raftsched.model.bulk_kinds import ENDS_JOBS, ON_EXECUTIONS, due_job_rank
 from raftsched.model.limits import HISTORY_SEARCH_MAX
 from raftsched.model.transitions import TERMINAL, ExecutionState
@@ -23,7 +22,7 @@ from raftsched.state.queries.search.matchers import LOOKUP_COST, ExecutionMatche
 from raftsched.state.queries.search.progress import Progress, take
 from raftsched.store import keys, rows
 from raftsched.store.cursors import keys_with_prefix
-from raftsched.store.environment import View, level_of
+from raftsched.store.environment import View
 from raftsched.store.executions.families import Family
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import dormancy, job_table
@@ -106,8 +105,6 @@ def _without_descendants(
 
 def _matches(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Iterator[Progress[int]]:
     states = STATES[action.kind]
-    if action.kind == bulk_pb2.BULK_KIND_PAUSE_JOBS and level_of(view) < levels.PAUSES_OF_IDLE_JOBS:
-        states -= {job_pb2.JOB_STATE_UPSTREAM_FAILED, job_pb2.JOB_STATE_COMPLETED}
     if action.kind in ON_EXECUTIONS:
         wanted = copy.deepcopy(action.executions)
         wanted.states[:] = sorted(states.intersection(wanted.states or states))  # type: ignore[arg-type]
@@ -144,7 +141,7 @@ def _has_pending_runs(view: View, job: int) -> bool:
     """Whether the job has an occurrence in its overlap queue or, from level 3 on, a running backfill."""
     if any(keys_with_prefix(view.cursor(view.tables.extras), keys.extra(keys.pack_id(job), keys.EXTRA_WAITING))):
         return True
-    return level_of(view) >= levels.BACKFILLS_END_WITH_JOB and running_backfill(view, job) is not None
+    return running_backfill(view, job) is not None
 
 
 def _has_unfinished(view: View, job: int, job_row: bytes) -> tuple[bool, int]:
@@ -161,7 +158,7 @@ def _has_unfinished(view: View, job: int, job_row: bytes) -> tuple[bool, int]:
     overlaps = profile.overlap == job_pb2.OVERLAP_POLICY_ALLOW and not profile.overlap_limit
     is_searched = overlaps or view.get(view.tables.extras, keys.extra(packed_job, keys.EXTRA_UNSEARCHED)) is not None
     links = executions.chain(view, job, rows.number_at(job_row, rows.JOB_LAST_EXECUTION))
-    read, may_have_older = 0, is_searched and level_of(view) >= levels.FULL_HISTORY_SEARCH
+    read, may_have_older = 0, is_searched
     for read, (_, execution_row, previous) in enumerate(islice(links, HISTORY_SEARCH_MAX if is_searched else 1), 1):
         if execution_row is not None and execution_row[rows.EXECUTION_STATUS] not in TERMINAL:
             return True, read

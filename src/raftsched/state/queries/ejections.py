@@ -1,12 +1,10 @@
 """Reads the ejected workers (scheduler/worker_circuits.py) for health, `why`, the worker list and metrics."""
 
 from collections.abc import Callable, Iterable
-from itertools import chain
 from typing import NamedTuple
 
 from raftsched.model.phrases import counted, listed
 from raftsched.store import keys, rows
-from raftsched.store.earlier.outlier_rows import lasting_as_circuits
 from raftsched.store.environment import View
 from raftsched.store.queues.circuit_rows import Circuit, HandlerPool, read_of_workers
 
@@ -50,7 +48,7 @@ def by_proof(workers: list[EjectedWorker]) -> tuple[list[EjectedWorker], list[Ej
 def ejected_workers(view: View, only_session: int = 0) -> list[EjectedWorker]:
     """Returns the ejected workers, in order of session."""
     found: dict[int, dict[HandlerPool, Circuit]] = {}
-    for session, pool, ejection in chain(read_of_workers(view, only_session), lasting_as_circuits(view, only_session)):
+    for session, pool, ejection in read_of_workers(view, only_session):
         if ejection.opened_ms:
             found.setdefault(session, {})[pool] = ejection
     return [

@@ -1,6 +1,5 @@
 """Finds the task of a failed execution, and with it the failure group (model/failure_groups.py)."""
 
-from raftsched.model import levels
 from raftsched.model.command_programs import programs_of
 from raftsched.model.failure_groups import (
     FailureGroup,
@@ -15,7 +14,7 @@ from raftsched.model.handler_sets import CRONTAB_SOURCE_LABEL, DECLARED_AS_LABEL
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.search.contents import place_of_payload
 from raftsched.store import keys, rows
-from raftsched.store.environment import View, level_of
+from raftsched.store.environment import View
 from raftsched.store.executions.failures import Failure, failure_of
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import is_recurring
@@ -35,9 +34,9 @@ class Grouper:
 
     def __init__(self, view: View) -> None:
         self._view = view
-        self._has_tasks = level_of(view) >= levels.FAILURES_BY_TASK
-        self._has_lines = level_of(view) >= levels.GROUPS_BY_LINE
-        self._has_payloads = level_of(view) >= levels.GROUPS_BY_PAYLOAD
+        self._has_tasks = True
+        self._has_lines = True
+        self._has_payloads = True
 
     def group(self, execution: int, execution_row: bytes, failure: Failure) -> FailureGroup:
         if not self._has_tasks:

@@ -6,12 +6,11 @@ The estimate only limits the leader's Evict commands. `rules/retention/eviction.
 import zlib
 from itertools import islice
 
-from raftsched.model import levels
 from raftsched.model.size_budget import LARGE_BYTES, STAGES, Stage, StageSize
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.queries.jobs import get_profile
 from raftsched.store import keys, rows
-from raftsched.store.environment import Table, View, level_of
+from raftsched.store.environment import Table, View
 from raftsched.store.executions import families, journals, output_rows, trees
 from raftsched.store.executions.replays import is_finished
 from raftsched.store.executions.table import ExecutionReader
@@ -54,7 +53,7 @@ class HistorySurvey:
         self.strata = 0
         shared_bytes = table_bytes(view, *(getattr(view.tables, name) for name in _SHARED_TABLES))
         self._shared_bytes = min(shared_bytes // max(1, stored, job_table.count(view)), _MOST_SHARED_BYTES)
-        self.sizes = {one: StageSize() for one in (STAGES if level_of(view) >= levels.STAGED_EVICTION else STAGES[-1:])}
+        self.sizes = {one: StageSize() for one in (STAGES)}
 
     def advance(self, view: View) -> bool:
         """Samples the next strata. Returns whether `sizes` is complete."""

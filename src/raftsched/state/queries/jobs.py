@@ -8,7 +8,6 @@ from functools import lru_cache
 from typing import TypeVar
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.dag import Rule
 from raftsched.model.errors import StoreCorrupt, UnknownName
 from raftsched.model.jitter import job_jitter_ms
@@ -17,7 +16,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.memory.profiles import read_profile
 from raftsched.state.queries.audit import jobs_with_name
 from raftsched.store import keys, rows
-from raftsched.store.environment import View, level_of
+from raftsched.store.environment import View
 from raftsched.store.executions import families
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table, key_rows, payloads, predecessors, profile_rows, retirement_flags
@@ -177,7 +176,7 @@ def jobs_of_name(view: View, namespace: str, name: str) -> set[int]:
     retired = (
         job for job in jobs_with_name(view, namespace, name) if retirement_flags.is_retired(view, keys.pack_id(job))
     )
-    steps = predecessors.kept_steps(view, newest, name) if level_of(view) >= levels.NAME_HISTORY else ()
+    steps = predecessors.kept_steps(view, newest, name)
     moved = predecessors.retired_steps(view, namespace, name)
     return {newest, *retired, *steps, *moved, *predecessors.of_job(view, namespace, name, newest)} - {0}
 

@@ -3,7 +3,7 @@
 import re
 
 from raftsched.internal.v1.journal_pb2 import StoredJournal
-from raftsched.model import levels, sleeps
+from raftsched.model import sleeps
 from raftsched.model.errors import ExecutionNotFound, InvalidField, NotDeadLetter
 from raftsched.model.failure_groups import main_line
 from raftsched.model.retry import CHILD_FAILED_CLASS
@@ -177,8 +177,6 @@ def _described(entry: JournalEntry) -> str:
 
 def _name_to_begin_at(view: View, journal: StoredJournal, entry: JournalEntry) -> str:
     """Returns a `from_entry` with which a replay makes this call anew, or "" if such a replay would be refused."""
-    if level_of(view) < levels.REPLAYS_FROM_ENTRY:
-        return ""
     name = entry.name or entry.signal or next(iter(entry.signals), "")
     for from_entry in filter(None, (name, f"@{entry.position}")):
         try:

@@ -24,12 +24,11 @@ from itertools import takewhile
 
 from raftsched.internal.v1.command_pb2 import Declaration
 from raftsched.internal.v1.task_versions_pb2 import TaskSchedule, TaskVersion
-from raftsched.model import levels
 from raftsched.model.limits import DAY_MS
 from raftsched.state.queries.cluster import list_workers
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.store import keys, rows
-from raftsched.store.environment import View, level_of
+from raftsched.store.environment import View
 from raftsched.store.jobs import declared_keys, dormancy, job_table, retirement_flags, task_versions
 from raftsched.store.jobs.declarations import get_declaration, owned_keys
 from raftsched.store.jobs.names import current_job
@@ -158,7 +157,7 @@ class Decision:
 
     def _is_given_up(self, name: str, job: JobRecord) -> bool:
         """Whether more than the absence of its workers shows that a schedule is not wanted."""
-        if self._at_once or level_of(self._view) < levels.DORMANT_SCHEDULES:
+        if self._at_once:
             return True
         if 0 < job.paused_ms <= self._now_ms - DORMANT_MAX_MS:
             return True

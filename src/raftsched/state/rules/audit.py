@@ -13,7 +13,6 @@ from itertools import compress
 from typing import Any
 
 from raftsched.internal.v1 import command_pb2, grants_pb2
-from raftsched.model import levels
 from raftsched.model.errors import WorkflowNotFound
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import BulkActionCreated, CreatedEach, JobsCreated, Result
@@ -75,12 +74,11 @@ def apply_recorded(
         subjects.append(audit_rows.proposal_subject(command.request))
         if _first_link(context, subjects[-1]) is not None:
             return result
-    if context.level >= levels.HIDDEN_SEARCH_TEXTS:
-        search_texts.hide_in_record(record)
+    search_texts.hide_in_record(record)
     _put(context, context.tables.audit, context.token, record, created)
     _link(context, keys.pack_id(context.token), subjects)
     _link(context, keys.pack_id(context.token), shared)
-    if context.level >= levels.AUDIT_SUBJECTS and record.name and record.action in _ACTIONS_INDEXED_BY_NAME:
+    if record.name and record.action in _ACTIONS_INDEXED_BY_NAME:
         _link(context, keys.pack_id(context.token), [audit_rows.name_subject(record.namespace, record.name)])
     return result
 
@@ -144,8 +142,6 @@ def namespaces_of(context: ApplyContext, jobs: Iterable[int]) -> set[str]:
 
     Empty before level 3, when records were not indexed by namespace.
     """
-    if context.level < levels.AUDIT_SUBJECTS:
-        return set()
     found = job_table.get_many(context.writer, [keys.pack_id(job) for job in jobs])
     profile_ids = arrays.ints([int.from_bytes(job_row[rows.JOB_PROFILE]) for _, job_row in found])
     return {traits.source.namespace for traits in context.catalog.columns(profile_ids).counts}
@@ -196,7 +192,7 @@ def _note_merges(record: audit_pb2.AuditRecord, results: Sequence[Result]) -> li
 
 def _affected_predecessors(context: ApplyContext, action: str, operation: Any, jobs: Sequence[int]) -> list[int]:
     """Returns the ids of the retiring jobs that the operation also affects, because they had the name of its target."""
-    if not jobs or context.level < levels.AUDIT_SUBJECTS:
+    if not jobs:
         return []
     writer, is_change = context.writer, isinstance(operation, command_pb2.ChangeWorkflow)
     by_name = operation.workflow.name if is_change else getattr(operation, "by_name", False)
@@ -213,10 +209,7 @@ def _affected_predecessors(context: ApplyContext, action: str, operation: Any, j
 
 def _namespaces_of_ended_grant(context: ApplyContext, operation: Any) -> set[str]:
     """Returns the namespace, if any, of the grant that the operation revokes or replaces. Empty before level 4."""
-    if (
-        not isinstance(operation, grants_pb2.PutGrant | grants_pb2.RevokeGrant)
-        or context.level < levels.GRANT_LIFECYCLE
-    ):
+    if not isinstance(operation, grants_pb2.PutGrant | grants_pb2.RevokeGrant):
         return set()
     name = operation.grant.name if isinstance(operation, grants_pb2.PutGrant) else operation.name
     stored = context.access.by_name.get(name)
@@ -227,7 +220,7 @@ def _fill_in_name(context: ApplyContext, record: audit_pb2.AuditRecord, operatio
     """Fills in the record's name and namespace, if the call identified its job or workflow by id."""
     if record.name or not jobs:
         return
-    is_workflow = context.level >= levels.AUDIT_SUBJECTS and isinstance(operation, _ON_WORKFLOWS)
+    is_workflow = isinstance(operation, _ON_WORKFLOWS)
     if is_workflow and (named := get_declaration(context.writer, declared_keys.workflow_name(jobs[0]))):
         record.name, record.namespace = named.name, named.namespace
     elif len(jobs) == 1 and (job_row := job_table.get(context.writer, keys.pack_id(jobs[0]))):
@@ -242,7 +235,7 @@ def _assign_namespace(
 
     Returns the index subjects of the namespaces that the operation concerns, except the record's namespace.
     """
-    if context.level >= levels.AUDIT_SUBJECTS and isinstance(operation, command_pb2.CancelBulkAction):
+    if isinstance(operation, command_pb2.CancelBulkAction):
         stored = bulk_actions.get_action(context.writer, operation.action)
         action = bulk_actions.with_progress(stored)
         record.namespace = action.jobs.namespace or action.executions.namespace

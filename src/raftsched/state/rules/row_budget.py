@@ -17,7 +17,7 @@ BYTES_PER_ROW = 2_048
 
 def work_rows(writer: Writer) -> int:
     """Returns the work of the current log entry so far, in rows."""
-    return writer.written_rows + (writer.read_bytes // BYTES_PER_ROW if writer.counts_reads else 0)
+    return writer.written_rows + writer.read_bytes // BYTES_PER_ROW
 
 
 class Budget:

@@ -8,7 +8,6 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple, Protocol
 
-from raftsched.model import levels
 from raftsched.state.memory.catalog import Catalog
 from raftsched.state.memory.profile_columns import Traits
 from raftsched.state.scheduler.limits import Limits
@@ -151,7 +150,7 @@ class Queues:
 
     def stamp(self) -> bytes:
         """Returns the packed time to store in a new range of ready executions. Level 1 stores none, and gets b""."""
-        return keys.pack_id(self.clock.now_ms) if self.clock.level >= levels.READY_TIMES else b""
+        return keys.pack_id(self.clock.now_ms)
 
     def became_ready(self, queue: int, count: int) -> None:
         """Counts executions that become ready now, in the ages and in the rates."""
@@ -192,7 +191,7 @@ class Queues:
             self._rates[name] = Rates()
         self._rates[name].count(flow, count, self.clock.now_ms)
         self.total_rates.count(flow, count, self.clock.now_ms)
-        if flow in _OUTCOMES and self.clock.level >= levels.QUEUE_HISTORY:
+        if flow in _OUTCOMES:
             self.outcomes.setdefault(name, [*_NO_FLOWS])[flow] += count
 
     def count_block(self, flow: Flow, found: Mapping[Traits, int]) -> None:

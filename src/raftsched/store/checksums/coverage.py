@@ -13,11 +13,12 @@ from typing import NamedTuple
 import lmdb
 from xxhash import xxh32_digest
 
-from raftsched.model import levels
 from raftsched.store.checksums.layout import ABOVE_ALL_KEYS, CHECKSUM_BYTES, RowCodec
 from raftsched.store.formats import level_of_format
 from raftsched.store.meta.meta_keys import META_CHECKSUMS, META_FORMAT, META_LEVEL_RELEASE
 
+# The first level whose rows have checksums.
+FIRST_LEVEL = 6
 EXEMPT = frozenset((META_CHECKSUMS, META_FORMAT, META_LEVEL_RELEASE))
 
 # Returns a row of the table `meta`.
@@ -41,7 +42,7 @@ def pack(position: Position, get: GetMeta) -> bytes:
 def read(get: GetMeta) -> Position:
     """Raises lmdb.CorruptedError."""
     if (row := get(META_CHECKSUMS)) is None:
-        if level_of_format(int.from_bytes(get(META_FORMAT) or b"")) >= levels.CHECKSUMS:
+        if level_of_format(int.from_bytes(get(META_FORMAT) or b"")) >= FIRST_LEVEL:
             raise lmdb.CorruptedError("the row that says which rows have checksums is missing")
         return START
     position = Position(int.from_bytes(row[:1]), row[1:-CHECKSUM_BYTES])

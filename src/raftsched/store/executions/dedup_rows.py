@@ -20,7 +20,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from hashlib import blake2b
 from typing import NamedTuple, Protocol
 
-from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
 from raftsched.store import keys
 from raftsched.store.environment import Reads
@@ -127,8 +126,6 @@ def begin_level(writer: Writer) -> None:
 def places_of(reader: Reads, level: int, named: Sequence[Named]) -> list[bytes]:
     """Returns the place at which each key is stored, or would be stored."""
     names = [(one.namespace.encode(), one.key.encode()) for one in named]
-    if level < levels.ORDERED_DEDUP_KEYS:
-        return list(map(keys.digest_key, names))
     # The byte 255 is a safe separator, because it never occurs in UTF-8.
     places = [
         _PLACE.pack(key, blake2b(namespace + b"\xff" + key, digest_size=_DIGEST_BYTES).digest())

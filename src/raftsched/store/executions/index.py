@@ -23,12 +23,11 @@ import lmdb
 import numpy as np
 from numpy.typing import NDArray
 
-from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
-from raftsched.store import arrays, id_columns, keys, rows
+from raftsched.store import arrays, id_columns, rows
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.cursors import seek_back
-from raftsched.store.environment import Reader, View, level_of
+from raftsched.store.environment import Reader, View
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.writer import Writer
 
@@ -76,8 +75,6 @@ def is_resolved(execution_row: bytes) -> bool:
 
 def unindexed_until(reader: Reader) -> int:
     """Returns the id above which the index is complete."""
-    if level_of(reader) < levels.EXECUTION_INDEX:
-        return keys.MAX_ID
     return int.from_bytes(reader.get(reader.tables.meta, META_UNINDEXED) or b"")
 
 

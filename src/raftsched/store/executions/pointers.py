@@ -163,7 +163,7 @@ class Pointers(PointerReader):
         log.ids.extend(ids)
         log.pointers.extend(pointers)
         log.pages.update(_pages_of(ids))
-        if self.needs_checkpoint and not self._writer.logs_all_pointers:
+        if self.needs_checkpoint:
             return
         key, value = log.last_row
         if len(value) >= _LOG_ROW_BYTES:

@@ -1,6 +1,5 @@
 """Reads whether a dead letter is resolved, and what takes its place in a replay. Rules and queries share this."""
 
-from raftsched.model import levels
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.store import keys, rows
 from raftsched.store.executions.table import ExecutionReader
@@ -24,8 +23,6 @@ def keeps_payload(level: int, execution_row: bytes) -> bool:
     From level 3 on, it does so only if that payload was given in a trigger, a manual run of the job.
     """
     flags = execution_row[rows.EXECUTION_CAUSE]
-    if level < levels.OWN_PAYLOAD_TYPES:
-        return bool(flags & rows.OWN_PAYLOAD)
     # An execution also gets its own payload, a copy of the old one, if the job's payload is updated after it fired. The
     # flag OLD_PAYLOAD identifies such a copy, but levels 1 and 2 did not set it. Their rows are recognised by the cause
     # instead: only a trigger, or a replay of one, can have a trigger's payload.

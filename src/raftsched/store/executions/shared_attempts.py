@@ -6,7 +6,7 @@
 
 The *common fields* are the outcome, the worker and the error's class. A *chunk* is an aligned range of 64 execution
 ids. A row's key does not change when its first execution is removed. Rows of levels 2 and 3 lack _AS_BLOCK, and have
-segments (store/earlier/columns.py) in place of the execution block.
+segments (store/unmigrated/columns.py) in place of the execution block.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from itertools import groupby
 import lmdb
 
 from raftsched.store import arrays, id_columns, keys, rows
-from raftsched.store.earlier import columns, groups
-from raftsched.store.earlier.columns import CHUNK_BITS, Segment
 from raftsched.store.environment import Reader, Reads
 from raftsched.store.executions import blocks
 from raftsched.store.executions.attempt_rows import MAX_ATTEMPTS, AttemptRow, cut_error
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.id_ranges import ranges_in
+from raftsched.store.unmigrated import columns, groups
+from raftsched.store.unmigrated.columns import CHUNK_BITS, Segment
 from raftsched.store.writer import Writer
 
 _SharedRow = tuple[bytes, bytes, bytes]

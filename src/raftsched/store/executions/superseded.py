@@ -1,9 +1,8 @@
 """Reads whether a dead letter is *superseded*: its replay could repeat or undo later work, so bulk replays skip it."""
 
-from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.store import rows
-from raftsched.store.environment import Reads, level_of
+from raftsched.store.environment import Reads
 from raftsched.store.executions import families, trees
 from raftsched.store.executions.replays import is_finished
 from raftsched.store.executions.table import ExecutionReader
@@ -23,6 +22,6 @@ def reason(reads: Reads, executions: ExecutionReader, execution: int, execution_
         return HANDLED
     if trees.is_being_handled(reads, executions, job):
         return BEING_HANDLED
-    if level_of(reads) >= levels.OUTDATED_DEAD_LETTERS and (newer := outdated_by(reads, job)):
+    if newer := outdated_by(reads, job):
         return f"job {newer} is a newer job with the same job key, so a replay could overwrite newer work"
     return ""

@@ -1,6 +1,6 @@
 """Reads executions: finds each one's pointer (pointers.py), and then its record in that block (blocks.py).
 
-An execution without a pointer may still be in a form of levels 1 to 3 (store/earlier/executions.py). Invariant: no
+An execution without a pointer may still be in a form of levels 1 to 3 (store/unmigrated/executions.py). Invariant: no
 execution is in both places. writing.py has the writes.
 """
 
@@ -13,13 +13,13 @@ import numpy as np
 from raftsched.model.errors import ImpossibleState
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints, Mask, Records
-from raftsched.store.earlier.executions import GroupReader
 from raftsched.store.environment import Reader, Reads
 from raftsched.store.executions import shared_results, values
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.block_table import RESULT_SUMMARY, BlockReader
 from raftsched.store.executions.pointers import STATUS_BITS, PointerReader
 from raftsched.store.meta import meta_keys
+from raftsched.store.unmigrated.executions import GroupReader
 
 # For fewer executions than this, reading each row costs less than setting up the arrays.
 FEW = 12

@@ -4,9 +4,8 @@ The pause's note is the mark, and so also explains the pause wherever that is sh
 state/queries/task_schedules.py decides when a job becomes dormant, and when it wakes.
 """
 
-from raftsched.model import levels
 from raftsched.store import keys, rows
-from raftsched.store.environment import Reader, level_of
+from raftsched.store.environment import Reader
 from raftsched.store.jobs import job_table
 
 # Stored, so it must not change.
@@ -15,7 +14,7 @@ NOTE = "no running worker has this schedule; it resumes when one returns"
 
 def is_dormant(reader: Reader, job: int) -> bool:
     pause = reader.get(reader.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_PAUSE))
-    if pause is None or pause[rows.PAUSE.size :] != NOTE.encode() or level_of(reader) < levels.DORMANT_SCHEDULES:
+    if pause is None or pause[rows.PAUSE.size :] != NOTE.encode():
         return False
     job_row = job_table.get(reader, keys.pack_id(job))
     return job_row is not None and job_row[rows.JOB_STATE] == rows.JOB_PAUSED

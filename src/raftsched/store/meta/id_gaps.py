@@ -11,9 +11,8 @@ A restore writes the row at any level. Nodes of earlier releases ignore it, so n
 import struct
 from typing import NamedTuple
 
-from raftsched.model import levels
 from raftsched.store import keys
-from raftsched.store.environment import Reader, Table, level_of
+from raftsched.store.environment import Reader, Table
 from raftsched.store.meta import meta_keys
 from raftsched.store.meta.meta_rows import StateRow
 from raftsched.store.records import alert_rows
@@ -40,7 +39,7 @@ def read(reader: Reader) -> list[Gap]:
 def in_force(reader: Reader) -> list[Gap]:
     """Returns the gaps on which a command's outcome may depend."""
     gaps = read(reader)
-    return gaps if gaps and level_of(reader) >= levels.ID_GAPS else []
+    return gaps if gaps else []
 
 
 def jobs_until(reader: Reader, job: int) -> int:

@@ -12,7 +12,7 @@ from raftsched.store.keys import CONCURRENCY_KEY, ID_BYTES, NAMESPACE, unpack_sm
 _LANE = struct.Struct(">IBIIII")
 _LIMITED = struct.Struct(">9xIII")
 
-# ready: (lane, first execution u64) -> see store/earlier/ready_rows.py
+# ready: (lane, first execution u64) -> see store/unmigrated/ready_rows.py
 # A lane is (queue u32, 255 - priority u8, tenant u32, handler u32, concurrency key u32, concurrency limit u32), so the
 # same limits apply to all of its executions. Names appear as interned ids, and concurrency key 0 means none.
 # Once a worker that is restricted to one namespace has connected, lanes are *split by namespace*: a lane without a

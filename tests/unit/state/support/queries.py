@@ -7,7 +7,7 @@ from pathlib import Path
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.transitions import ExecutionState
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.earlier.executions import GroupWriter
+from raftsched.store.unmigrated.executions import GroupWriter
 from raftsched.store.environment import Store
 from raftsched.store.jobs import profile_rows
 from raftsched.store.meta import meta_keys, meta_rows

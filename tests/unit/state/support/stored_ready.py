@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from raftsched.store.earlier.ready_rows import RANGE_COUNT, RANGE_READY_MS, mixed_ranges
+from raftsched.store.unmigrated.ready_rows import RANGE_COUNT, RANGE_READY_MS, mixed_ranges
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.queues import lane_keys

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from raftsched.model.errors import ImpossibleState, StoreCorrupt
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.earlier import columns, groups
-from raftsched.store.earlier.executions import FEWEST_IN_COLUMNS, GroupReader, GroupWriter
+from raftsched.store.unmigrated import columns, groups
+from raftsched.store.unmigrated.executions import FEWEST_IN_COLUMNS, GroupReader, GroupWriter
 from raftsched.store.environment import Store
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.writer import Writer

@@ -13,7 +13,7 @@ from raftsched.state.earlier.components import components_at
 from raftsched.store import arrays, keys, rows
 from raftsched.store.checksums import migration
 from raftsched.store.content import content_hash
-from raftsched.store.earlier.executions import GroupWriter
+from raftsched.store.unmigrated.executions import GroupWriter
 from raftsched.store.environment import Store
 from raftsched.store.executions import blocks, cache, pointers, repacking, values
 from raftsched.store.executions.batch import ExecutionBatch

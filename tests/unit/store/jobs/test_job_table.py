@@ -8,7 +8,7 @@ import pytest
 
 from raftsched.model.errors import ImpossibleState, StoreCorrupt
 from raftsched.store import arrays, id_columns, keys, rows
-from raftsched.store.earlier import whole_jobs
+from raftsched.store.unmigrated import whole_jobs
 from raftsched.store.environment import Store
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.job_heads import JobHeads, profiles_of

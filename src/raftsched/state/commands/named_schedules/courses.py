@@ -6,7 +6,6 @@ another course. A removal does so too, because the name then gets a new job.
 """
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules.jobs import completed_pause
@@ -21,14 +20,14 @@ _COUNTS_RUNS = command_pb2.Profile(counts_runs=True).SerializeToString()
 def has_course(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
     """Whether the job's count outlasts its edits."""
     namespace, name = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace, rows.job_name(job_row)
-    is_kept = context.level >= levels.COUNTED_COURSES and bool(name)
+    is_kept = bool(name)
     return is_kept and schedule_records.is_saved_by_name(context.writer, packed_job, namespace, name)
 
 
 def next_profile(context: ApplyContext, job_row: bytes, wanted: Profile) -> Profile:
     """Returns the profile to store for a named schedule that is to have the `wanted` settings."""
     before = context.catalog.profile(job_row[rows.JOB_PROFILE]).message
-    if context.level < levels.COUNTED_COURSES or wanted.message.max_runs or not (before.max_runs or before.counts_runs):
+    if wanted.message.max_runs or not (before.max_runs or before.counts_runs):
         return wanted
     return context.catalog.intern_profile(wanted.serialized + _COUNTS_RUNS)
 

@@ -5,7 +5,6 @@ Retention removes executions, so each change of the timing stores the date in EX
 describes what has happened since.
 """
 
-from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
@@ -39,9 +38,8 @@ def date_ms(context: ApplyContext, packed_job: bytes, job_row: bytes) -> int:
 
 def remember(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     """Call before the schedule's timing changes."""
-    if context.level >= levels.DATES_IN_ORDER:
-        value = keys.pack_id(date_ms(context, packed_job, job_row))
-        context.writer.put(context.tables.extras, keys.extra(packed_job, keys.EXTRA_LAST_RUN_DATE), value)
+    value = keys.pack_id(date_ms(context, packed_job, job_row))
+    context.writer.put(context.tables.extras, keys.extra(packed_job, keys.EXTRA_LAST_RUN_DATE), value)
 
 
 def _last_passed_ms(context: ApplyContext, job_row: bytes) -> int:

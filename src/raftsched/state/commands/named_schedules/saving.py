@@ -14,7 +14,6 @@ from typing import NamedTuple
 from raftsched.common.schedule_owners import is_named_schedule
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.command_pb2 import ScheduleRecord
-from raftsched.model import levels
 from raftsched.model.errors import NameTaken, OwnedByOther
 from raftsched.state.commands import update
 from raftsched.state.commands.named_schedules import courses, last_run, stopping
@@ -156,7 +155,7 @@ def is_outdated(context: ApplyContext, packed_job: bytes, job_row: bytes, wanted
 
     Otherwise it would undo the date that the later run has saved, and so end a chain of dates.
     """
-    if context.level < levels.DATES_IN_ORDER or wanted.schedule is not None or wanted.due_ms > context.now_ms:
+    if wanted.schedule is not None or wanted.due_ms > context.now_ms:
         return False
     if wanted.due_ms == rows.number_at(job_row, rows.JOB_SCHEDULED_FOR):
         return False
@@ -205,7 +204,7 @@ def _end_former_date(context: ApplyContext, one: Save) -> list[CancelNeedsWorker
     leased = stopping.withdraw_unstarted(context, packed_job, job_row) if has_fired else []
     is_date_again = job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE and wanted.schedule is None
     will_run = not 0 < wanted.profile.message.start_deadline_ms < context.now_ms - wanted.due_ms
-    if context.level >= levels.DATES_IN_ORDER and is_date_again and will_run and job_row[rows.JOB_STATE] in _FINISHED:
+    if is_date_again and will_run and job_row[rows.JOB_STATE] in _FINISHED:
         leased += stopping.end_retries(context, packed_job, job_row, wanted.saved_by, wanted.age_ms)
     return [*dict.fromkeys(leased)]
 

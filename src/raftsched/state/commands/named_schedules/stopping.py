@@ -13,7 +13,6 @@ Each function returns the leased executions, which only their workers can keep f
 from collections.abc import Iterable
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.cancelled_backlog import stop_runs
 from raftsched.state.context import ApplyContext
@@ -46,9 +45,8 @@ def remove(context: ApplyContext, name: Name, packed_job: bytes, job_row: bytes)
         # There is nothing to wait for, as is usual, so the job needs no retirement.
         retired.set_flag(context, packed_job, retirement_flags.PRUNED)
         cancellation.cancel_unstarted(context, cancellation.CancellableJob(packed_job, job_row, [], False))
-        if context.level >= levels.DISCARDS_BEYOND_GAPS:
-            # If retention has removed the newest execution, the cancel has replaced its gap row by a link in this row.
-            job_row = job_table.get_existing(context.writer, packed_job)
+        # If retention has removed the newest execution, the cancel has replaced its gap row by a link in this row.
+        job_row = job_table.get_existing(context.writer, packed_job)
         stop_runs(context, packed_job, job_row)
         return []
     pruning.prune(context, declared)

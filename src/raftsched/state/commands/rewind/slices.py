@@ -60,8 +60,6 @@ _PHASES = (
 
 def begin_rewind(context: ApplyContext, to_ms: int) -> None:
     """Sets the replicated clock back to `to_ms`, and starts the sweep."""
-    if context.level < levels.CLOCK_REWIND:
-        return
     before, state, by_ms = context.rewind, context.state, context.now_ms - to_ms
     context.rewind = replace(
         before,

@@ -7,7 +7,7 @@ channel is put (created or replaced) or deleted.
 """
 
 from raftsched.internal.v1.alerting_pb2 import RecordDelivery
-from raftsched.model import alerts, levels
+from raftsched.model import alerts
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.alerts import lifecycle
 from raftsched.store.records import alert_rows
@@ -24,7 +24,7 @@ def note_attempt(context: ApplyContext, record: RecordDelivery, delivery: AlertD
     A stopped channel stays stopped until a delivery succeeds. An attempt that used an older configuration of the
     channel does not change the health.
     """
-    if context.level < levels.CHANNEL_HEALTH or record.channel_state == alert_pb2.CHANNEL_STATE_UNTRIED:
+    if record.channel_state == alert_pb2.CHANNEL_STATE_UNTRIED:
         return
     before, attempt = _load(context, record.channel), delivery.attempts[-1]
     plain = alert_pb2.CHANNEL_STATE_FAILING if attempt.error else alert_pb2.CHANNEL_STATE_WORKING
@@ -52,8 +52,6 @@ def note_put(context: ApplyContext, name: str, *, has_changed: bool) -> None:
 
     A FAILING channel that is put without changes stays FAILING.
     """
-    if context.level < levels.CHANNEL_HEALTH:
-        return
     before = _load(context, name)
     if has_changed or before.state in _BLOCKING_STATES:
         _send_again(context, name, before.refused_number)
@@ -61,8 +59,7 @@ def note_put(context: ApplyContext, name: str, *, has_changed: bool) -> None:
 
 
 def forget(context: ApplyContext, name: str) -> None:
-    if context.level >= levels.CHANNEL_HEALTH:
-        context.writer.delete(context.tables.alerts, alert_rows.health(name))
+    context.writer.delete(context.tables.alerts, alert_rows.health(name))
 
 
 def _send_again(context: ApplyContext, name: str, number: int) -> None:

@@ -9,7 +9,7 @@ deleted the job, the execution or the profile that a Change refers to, so this m
 from itertools import takewhile
 from typing import cast
 
-from raftsched.model import alerts, failure_groups, levels
+from raftsched.model import alerts, failure_groups
 from raftsched.model.handler_sets import CRONTAB_SOURCE_LABEL, SHELL_HANDLER
 from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
 from raftsched.model.transitions import TERMINAL, ExecutionState
@@ -89,7 +89,7 @@ def _raise_breaches(context: ApplyContext, change: Change, groups: list[RuleGrou
     book, now_ms = context.alerts, context.now_ms
     if change.type == _LEASED and now_ms - change.fired_or_due_ms() <= min(one.least_threshold_ms for one in groups):
         return
-    may_repeat = change.source.handler == SHELL_HANDLER and context.level >= levels.REPEATED_ALERTS
+    may_repeat = change.source.handler == SHELL_HANDLER
     # A muted rule opens no further alerts, but it still repeats those that are open.
     if not may_repeat and all(book.is_muted(rule, now_ms) for group in groups for rule in group):
         return
@@ -142,19 +142,19 @@ def _is_line(job_row: bytes) -> bool:
 
 def _is_about_slow_line(context: ApplyContext, alert: Alert, job_row: bytes) -> bool:
     is_overlap = alert.skip_reason == execution_pb2.SKIP_REASON_OVERLAP and alert.handler == SHELL_HANDLER
-    return is_overlap and context.level >= levels.SLOW_LINES and _is_line(job_row)
+    return is_overlap and _is_line(job_row)
 
 
 def _is_minor(context: ApplyContext, job: int, job_row: bytes, error: str) -> bool:
     """Whether the job is a crontab line, and the error may mean only that it had nothing to do."""
     if not _is_silent(context, job, job_row, error):
         return False
-    return context.level < levels.MINOR_GUARDS or failure_groups.is_minor(command_of_job(context.writer, job), error)
+    return failure_groups.is_minor(command_of_job(context.writer, job), error)
 
 
 def _is_silent(context: ApplyContext, job: int, job_row: bytes, error: str) -> bool:
     """Whether the job is a crontab line that has exited with 1 in silence."""
-    if error != failure_groups.SILENT_EXIT or context.level < levels.GROUPS_BY_LINE or not _is_line(job_row):
+    if error != failure_groups.SILENT_EXIT or not _is_line(job_row):
         return False
     return failure_groups.is_silent_exit(command_of_job(context.writer, job), error)
 
@@ -222,7 +222,7 @@ def _resolve_if_cleared(
         return
     elif change.type == _LEASED and _is_about_slow_line(context, alert, job_row):
         slow_lines.note_start(context, alert)
-    elif context.level >= levels.FAILURE_ALERTS_PER_JOB and alert.kind in alerts.FAILURE_KINDS:
+    elif alert.kind in alerts.FAILURE_KINDS:
         _resolve_failures(context, alert, job_row, _execution(batch, offset))
     else:
         lifecycle.resolve(context, alert)

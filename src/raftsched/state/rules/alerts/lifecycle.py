@@ -5,7 +5,7 @@ alert rule by a job. Opening or resolving an alert writes its row, its event for
 message to send) for each of its channels. One log entry writes all three, so the change takes effect exactly once.
 """
 
-from raftsched.model import alerts, levels
+from raftsched.model import alerts
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.alerts import Rule
 from raftsched.store import keys, rows
@@ -46,7 +46,7 @@ def raise_breach(
 def name_job(context: ApplyContext, alert: Alert, job: int, job_row: bytes) -> None:
     """Sets the fields that say which job, and which step of a workflow, the alert is about."""
     alert.job_id, alert.job_name = job, rows.job_name(job_row)
-    if context.level >= levels.ALERT_DETAILS and (names := step_name(context.writer, job)):
+    if names := step_name(context.writer, job):
         alert.workflow_id, alert.workflow_name, alert.step_name = names
 
 
@@ -86,13 +86,12 @@ def escalate(context: ApplyContext, alert: Alert, execution: int, error: str) ->
 
 def resolve(context: ApplyContext, alert: Alert, end: alert_pb2.AlertEnd = alert_pb2.ALERT_END_UNSPECIFIED) -> None:
     """Resolves an open alert: moves it to the bounded history, and notifies its channels."""
-    if context.level >= levels.ALERT_DETAILS:
-        alert.end = end
+    alert.end = end
     writer, table = context.writer, context.tables.alerts
     context.alerts.remove(alert)
     alert.resolve_time.CopyFrom(alerts.to_timestamp(context.now_ms))
     writer.delete(table, alert_rows.open_alert(alert.id, is_alarm=not alert.rule))
-    if context.level >= levels.REPEATED_ALERTS and alert.job_id:
+    if alert.job_id:
         writer.delete(table, alert_rows.allowance(alert.id))
         writer.delete(table, alert_rows.last_skip(alert.id))
     number = alert_rows.next_number(writer, alert_rows.RESOLVED)

@@ -6,7 +6,7 @@ the text as a note's `warning`. The alert needs no rule, so it goes to the chann
 Invariant: a job has at most one such alert, and that names the latest execution with a warning.
 """
 
-from raftsched.model import alerts, levels
+from raftsched.model import alerts
 from raftsched.model.error_patterns import TROUBLE, without_values
 from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.state.context import ApplyContext
@@ -33,11 +33,8 @@ def note_warning(context: ApplyContext, execution_row: bytes, note: worker_pb2.N
     if alert := book.warnings.get(packed_job):
         if alert.execution_id >= note.execution_id:
             return
-        if context.level >= levels.REPEATED_ALERTS:
-            text = note.warning[: alerts.ERROR_MAX_LENGTH]
-            repeats.note_run(context, alert, note.execution_id, text, previous_text=alert.error)
-        else:
-            _update_at_level_7(context, alert, note)
+        text = note.warning[: alerts.ERROR_MAX_LENGTH]
+        repeats.note_run(context, alert, note.execution_id, text, previous_text=alert.error)
     elif len(book.warnings) < alerts.WARNINGS_MAX:
         alert = alert_pb2.Alert(kind=alert_pb2.ALERT_KIND_STANDARD_ERROR, execution_id=note.execution_id)
         alert.namespace, alert.queue, alert.handler = source

@@ -12,7 +12,6 @@ paths of firing need not know of orphans.
 """
 
 from raftsched.internal.v1.journal_pb2 import StoredJournal
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.children.journal import warn
 from raftsched.state.rules.executions import unfinished
@@ -38,7 +37,7 @@ _MAY_OVERLAP = (
 def on_parent_ended(context: ApplyContext, family: Family) -> None:
     """Lists the family if it has unfinished children. Must run before the overlap policy learns of that end."""
     writer = context.writer
-    if context.level < levels.ORPHANS_OVERLAP or not family.children:
+    if not family.children:
         return
     if family.spawns <= _MOST_SPAWNS_READ and not _has_unfinished(context, family.id):
         return

@@ -9,7 +9,7 @@ run's signal, if it has none of that name. Such a handler sees the job's signals
 """
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound, JobStateForbids, SignalConflict
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.context import ApplyContext
@@ -51,7 +51,7 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
     recurs = is_recurring(writer, keys.pack_id(job), job_row)
     if recurs and execution_row is None:
         raise InvalidField("is required for a recurring job: signal one of its executions", field="execution_id")
-    if execution_row is None and context.level >= levels.SIGNALS_PER_RUN:
+    if execution_row is None:
         execution, execution_row = _current_run(context, job, job_row)
     is_triggered = signal_rows.is_triggered(writer, execution)
     family = (
@@ -73,9 +73,8 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
     if family:
         parents.keep(context, family)
     receiver = None
-    if context.level >= levels.SIGNALS_PER_RUN:
-        digest = execution_row and journals.payload_digest(writer, execution, execution_row)
-        receiver = Receiver(is_triggered, digest or signal_rows.job_digest(writer, job))
+    digest = execution_row and journals.payload_digest(writer, execution, execution_row)
+    receiver = Receiver(is_triggered, digest or signal_rows.job_digest(writer, job))
     _put(context, key, value, receiver)
     of_job = signal_rows.signal_key(job, 0, command.signal)
     if is_triggered and not (signal_rows.exists(writer, of_job) or signal_rows.is_full(writer, of_job)):
@@ -111,8 +110,7 @@ def _current_run(context: ApplyContext, job: int, job_row: bytes) -> tuple[int, 
 def _put(context: ApplyContext, key: bytes, value: bytes, receiver: Receiver | None) -> None:
     writer, table = context.writer, context.tables.families
     writer.put(table, key, value)
-    if context.level >= levels.JOURNALS:
-        writer.put(table, key + signal_rows.ARRIVAL, keys.pack_id(context.token))
+    writer.put(table, key + signal_rows.ARRIVAL, keys.pack_id(context.token))
     if receiver:
         writer.put(table, key + signal_rows.RECEIVER, receiver.pack())
 
@@ -122,7 +120,7 @@ def refuse_repeat(context: ApplyContext, run: Run, wait: Wait) -> None:
 
     A wait with a timeout of zero only asks whether a signal has come, and may be repeated.
     """
-    if context.level < levels.SIGNALS_PER_RUN or not wait.repeat or wait.deadline_ms == wait.began_ms:
+    if not wait.repeat or wait.deadline_ms == wait.began_ms:
         return
     if (before := run.find(wait._replace(repeat=wait.repeat - 1).identity)) and (name := before.entry.signal):
         raise InvalidField(f'this wait has already returned the signal "{name}". {_SET_ONCE}', field="signal")
@@ -131,7 +129,7 @@ def refuse_repeat(context: ApplyContext, run: Run, wait: Wait) -> None:
 def on_received(context: ApplyContext, run: Run, family: Family, wait: Wait, name: str) -> None:
     """Notes that a wait returns this signal, and warns if its sender may not have meant it for that wait."""
     writer = context.writer
-    if context.level < levels.SIGNALS_PER_RUN or (seen := signal_rows.find(writer, family.job, family, name)) is None:
+    if (seen := signal_rows.find(writer, family.job, family, name)) is None:
         return
     received, receiver = signal_rows.received_key(family, name), signal_rows.receiver_at(writer, seen.key)
     got = f'A wait has returned the signal "{name}"'

@@ -5,7 +5,7 @@ newest entry of a name ever changes. Workers of 0.4.0 send no `StepCall`, so the
 """
 
 from raftsched.internal.v1.command_pb2 import ClaimKey, CompleteKey
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField, JobStateForbids, KeyNotOwned
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import KeyClaimed
@@ -100,7 +100,7 @@ def complete(context: ApplyContext, command: CompleteKey) -> bool:
     name, execution_row = found
     run = Run(context, execution, command.token, execution_row)
     if (stored := run.find(journals.identity_of(JOURNAL_ENTRY_TYPE_STEP, name))) is None:
-        if run.journal.is_replayed and context.level >= levels.REPLAYS_FROM_ENTRY:
+        if run.journal.is_replayed:
             # The replay has forgotten the step.
             raise KeyNotOwned(key=command.key)
         return False
@@ -129,7 +129,7 @@ def complete(context: ApplyContext, command: CompleteKey) -> bool:
 
 def refuse_step_call(context: ApplyContext, command: ClaimKey | CompleteKey) -> None:
     """Raises InvalidField if the command has a `step`. Call it for a key that is no step of a journal."""
-    if command.HasField("step") and context.level >= levels.JOURNALS:
+    if command.HasField("step"):
         raise InvalidField(
             f"is only for the key IDEMPOTENCY_KEY{SEPARATOR}NAME in the execution's namespace, claimed with"
             " keep_while_unfinished under a lease that has a journal",

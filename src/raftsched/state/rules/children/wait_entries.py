@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.journal_pb2 import StoredJournalEntry
-from raftsched.model import levels, sleeps
+from raftsched.model import sleeps
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import WaitChecked
@@ -127,7 +127,7 @@ def _decide(context: ApplyContext, run: Run, family: Family, wait: Wait, entry: 
         if checked.signal:
             signals.on_received(context, run, family, wait, checked.signal)
     elif wait.deadline_ms <= context.now_ms:
-        has_slept = context.level >= levels.FINISHED_SLEEPS and sleeps.is_sleep(wait.signals)
+        has_slept = sleeps.is_sleep(wait.signals)
         entry.outcome = JOURNAL_OUTCOME_DONE if has_slept else JOURNAL_OUTCOME_TIMED_OUT
     else:
         entry.outcome = JOURNAL_OUTCOME_PENDING

@@ -14,7 +14,7 @@ from raftsched.state.rules import traces
 from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.store import arrays, id_columns, keys, rows
-from raftsched.store.jobs import payloads
+from raftsched.store.jobs import job_table, payloads
 from raftsched.store.records import trace_rows
 from raftsched.v1 import event_pb2
 
@@ -76,7 +76,7 @@ def write_jobs(
         job_rows.append(head + name + labels)
     writer, tables = context.writer, context.tables
     packed_jobs = id_columns.pack_id_range(first, len(job_rows))
-    context.job_writer.append(writer, packed_jobs, job_rows)
+    job_table.append(writer, packed_jobs, job_rows)
     context.feed.jobs(event_pb2.EVENT_TYPE_JOB_CREATED, packed_jobs, settings)
     context.due.put_new(*due_first)
     if schedules:

@@ -14,7 +14,6 @@ from dataclasses import dataclass
 from functools import lru_cache
 from itertools import chain
 
-from raftsched.model import levels
 from raftsched.model.dag import Rule, Verdict, evaluate_rule
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.dependencies import instances, kept_instances
@@ -99,7 +98,7 @@ def notify(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], in
     written |= _start_met(context, changed, ticks_ms)
     _put_waits(context, written)
     edges_read = sum(map(len, edges))
-    for packed_job in kept if context.level >= levels.SKIPS_REACH_DOWNSTREAMS else ():
+    for packed_job in kept:
         if (one := changed.get(packed_job)) and one.succeeded < one.upstreams:
             edges_read += instances.opened(context, packed_job, ticks_ms[packed_job])
     return [*left, *batch[len(edges) :]], edges_read
@@ -256,7 +255,7 @@ def _admit_ticks(
     for packed_job, bound in kept.items():
         if bound.count >= kept_instances.KEPT_INSTANCES_MAX or ticks_ms[packed_job] <= bound.dropped_until_ms:
             del targets[packed_job]
-        elif ticks_ms[packed_job] <= bound.passed_ms and context.level >= levels.INSTANCES_SET_ASIDE:
+        elif ticks_ms[packed_job] <= bound.passed_ms:
             # The tick is older than the point up to which old instances have been dropped. Such an instance needs an
             # entry in a list (Place.LATE, see kept_instances.py), which only instances.py writes.
             del targets[packed_job]
@@ -281,9 +280,7 @@ def close(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int
     for work, packed_job, key in zip(batch, packed_jobs, instance_keys, strict=True):
         if work.instance and key in found and states.get(packed_job) == rows.JOB_BLOCKED and len(gone) < MAX_EDGES:
             wait, counts = Wait.unpack(found[packed_job]), Instance.unpack(found[key])
-            is_unusual = (
-                wait.once or counts.place or (counts.skipped and context.level >= levels.SKIPS_REACH_DOWNSTREAMS)
-            )
+            is_unusual = wait.once or counts.place or (counts.skipped)
             if counts.execution == work.execution and counts.ended == wait.total and not is_unusual:
                 gone += [key, *[key + upstream for upstream in id_columns.split_ids(wait.upstreams)]]
                 closed.append(packed_job)

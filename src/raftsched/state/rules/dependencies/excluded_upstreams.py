@@ -11,7 +11,6 @@ counts as skipped once `b` finishes 02:00. If `b` skips that tick too, `report` 
 from collections.abc import Iterator
 from itertools import islice
 
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import rows_beyond
@@ -167,8 +166,7 @@ class ExclusionSearch:
             return False
         timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
         is_unknown = not timetable.is_interval and (
-            timetable.before(time_ms) is None
-            or (context.level >= levels.OUTAGE_LOOKBACK and timetable.is_among_omitted(time_ms))
+            timetable.before(time_ms) is None or (timetable.is_among_omitted(time_ms))
         )
         return timetable.may_tick_at(time_ms) if is_unknown else timetable.first_from(first_ms, time_ms) == time_ms
 

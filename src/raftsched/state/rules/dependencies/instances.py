@@ -121,7 +121,7 @@ def _next_times_ms(
     context: ApplyContext, job: DependentJob, after_ms: int, until_ms: int = keys.MAX_MS
 ) -> tuple[list[int], int]:
     """Returns the times of the next instances, and the time after which to resume (0 if these are the last)."""
-    limit = INSTANCES_AT_ONCE if context.level >= levels.BOUNDED_INSTANCE_SCANS else None
+    limit = INSTANCES_AT_ONCE
     found = kept_times_ms(context, job.packed_job, limit, after_ms, until_ms)
     return found, found[-1] if len(found) == limit else 0
 
@@ -170,8 +170,6 @@ def opened(context: ApplyContext, packed_job: bytes, instance_ms: int) -> int:
 
 
 def _count_excluded(context: ApplyContext, job: DependentJob, instance_ms: int) -> int:
-    if context.level < levels.SKIPS_REACH_DOWNSTREAMS:
-        return 0
     writer, table, instance = context.writer, context.tables.waits, keys.pack_id(instance_ms)
     search = ExclusionSearch(context, instance_ms)
     outcomes = [job.packed_job + instance + upstream for upstream in search.among(job.wait)]
@@ -219,7 +217,7 @@ def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progr
 def _needs_held_failures(context: ApplyContext, job: DependentJob) -> bool:
     """Whether the job would start, or pass on a mere skip, if it did not count a failure that a pause holds back."""
     may_skip = job.wait.rule == Rule.ALL_SUCCESS and job.wait.recurring
-    return (may_skip or job.wait.rule == Rule.NONE_FAILED) and context.level >= levels.LASTING_FAILURES
+    return may_skip or job.wait.rule == Rule.NONE_FAILED
 
 
 def _count_held_failures(context: ApplyContext, job: DependentJob, work: Work) -> Progress:
@@ -252,7 +250,7 @@ def _fail_if_no_upstream_recurs(context: ApplyContext, job: DependentJob, origin
     if _are_all_gone(job.wait) and job.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED:
         _set_job_state(context, job, rows.JOB_UPSTREAM_FAILED)
         if context.writer.get(context.tables.edges, keys.edges_of(job.packed_job)) is not None:
-            origin = origin if context.level >= levels.LASTING_FAILURES else 0
+            origin = origin
             context.graph.add(Work(WorkKind.GONE, keys.unpack_id(job.packed_job), execution=origin))
 
 
@@ -281,13 +279,13 @@ def _may_still_report(context: ApplyContext, upstream: bytes, instance: bytes) -
     """
     value = context.writer.get(context.tables.waits, upstream + instance)
     if value is None or load(context, upstream) is None:
-        return context.level >= levels.PENDING_UPSTREAM_OUTCOMES and is_tick_propagating(context, upstream, instance)
+        return is_tick_propagating(context, upstream, instance)
     own = Instance.unpack(value)
     if own.is_unstarted:
         return True
     if own.state == InstanceState.FIRED and not is_finished(context, own.execution):
         return True
-    return context.level >= levels.PENDING_UPSTREAM_OUTCOMES and context.graph.is_end_pending(upstream, instance)
+    return context.graph.is_end_pending(upstream, instance)
 
 
 def evaluate(context: ApplyContext, packed_job: bytes, after_ms: int, limit: int) -> tuple[int, int | None]:
@@ -345,7 +343,7 @@ def _decide(context: ApplyContext, job: DependentJob, instance_ms: int, state: I
         kept_instances.close_if_complete(context, job, instance_ms, state)
         return
     # A paused job neither starts an instance nor records an unmet rule, but its UNMET instances can be revived.
-    is_paused = job.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED and context.level >= levels.PAUSES_OF_IDLE_JOBS
+    is_paused = job.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED
     if state.state == InstanceState.QUEUED or not (is_paused or job.job_row[rows.JOB_STATE] in _WAITS):
         return
     verdict = evaluate_rule(
@@ -405,12 +403,9 @@ def _note_start(context: ApplyContext, job: DependentJob, instance_ms: int, stat
     if execution:
         return
     propagate(context, job, instance_ms, Ended.SKIPPED, state.opens_ms)
-    if context.level >= levels.SKIPS_REACH_DOWNSTREAMS:
-        # The instance is deleted by a CLOSE item, which is queued behind the notification of the skip. Until then, the
-        # instance shows excluded_upstreams.py that an outcome for this tick is still on its way to the downstreams.
-        context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(job.packed_job), instance_ms))
-    else:
-        kept_instances.close_if_complete(context, job, instance_ms, state)
+    # The instance is deleted by a CLOSE item, which is queued behind the notification of the skip. Until then, the
+    # instance shows excluded_upstreams.py that an outcome for this tick is still on its way to the downstreams.
+    context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(job.packed_job), instance_ms))
 
 
 def _record_unmet(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance) -> None:
@@ -442,7 +437,7 @@ def _set_job_state(context: ApplyContext, job: DependentJob, state: int) -> None
         event = event_pb2.EVENT_TYPE_JOB_NOT_NEEDED if job.is_error_step else event_pb2.EVENT_TYPE_JOB_UPSTREAM_FAILED
         context.feed.job(event, job.packed_job, job.job_row)
         expiry.on_upstream_failed(context, job.packed_job, job.job_row)
-    elif state == rows.JOB_BLOCKED != job.job_row[rows.JOB_STATE] and context.level >= levels.BLOCKED_EVENTS:
+    elif state == rows.JOB_BLOCKED != job.job_row[rows.JOB_STATE]:
         context.feed.job(event_pb2.EVENT_TYPE_JOB_BLOCKED, job.packed_job, job.job_row)
     job.job_row = rows.changed_job(job.job_row, state=state)
     job_table.put(context.writer, job.packed_job, job.job_row)

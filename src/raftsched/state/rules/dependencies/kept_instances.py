@@ -15,7 +15,6 @@ Every dead letter can keep one instance aside, so their number is unbounded, and
 job's instances.
 """
 
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
 from raftsched.state.rules.dependencies import result_readers
@@ -71,7 +70,7 @@ def begin(context: ApplyContext, job: DependentJob, instance_ms: int, opens_ms: 
             _skip_dropped(context, job, instance_ms, opens_ms)
             return None
     kept.count += 1
-    is_placed = context.level >= levels.INSTANCES_SET_ASIDE
+    is_placed = True
     if is_placed and (kept.count > KEPT_INSTANCES_MAX or instance_ms <= kept.passed_ms):
         kept.passed_ms = _placed_until_ms(context, job.packed_job, kept)
     if kept.count > KEPT_INSTANCES_MAX:
@@ -106,17 +105,12 @@ def _drop_oldest(context: ApplyContext, job: DependentJob, kept: Kept) -> None:
         if kept.count <= KEPT_INSTANCES_MAX:
             return
         state = counts_of(context, job, keys.pack_id(time_ms))
-        if context.level < levels.INSTANCES_SET_ASIDE and _is_in_flight(context, state):
-            kept.passed_ms = time_ms
-            continue
         kept.count -= 1
-        if context.level >= levels.INSTANCES_SET_ASIDE and _may_still_run(context, job, time_ms, state):
+        if _may_still_run(context, job, time_ms, state):
             state.place, kept.passed_ms = Place.ASIDE, max(kept.passed_ms, time_ms)
             save(context, job, time_ms, state)
         else:
             _drop(context, job, kept, time_ms, state)
-    if len(found) < _DROP_CANDIDATES and context.level < levels.INSTANCES_SET_ASIDE:
-        kept.passed_ms = 0
 
 
 def _is_in_flight(context: ApplyContext, state: Instance) -> bool:
@@ -129,7 +123,7 @@ def _drop(context: ApplyContext, job: DependentJob, kept: Kept, instance_ms: int
         _skip_dropped(context, job, instance_ms, state.opens_ms)
     _remove(context, job, instance_ms, state)
     kept.dropped_until_ms, kept.dropped_ms = max(kept.dropped_until_ms, instance_ms), context.now_ms
-    if state.state != InstanceState.FIRED and context.level >= levels.INSTANCES_SET_ASIDE:
+    if state.state != InstanceState.FIRED:
         _release_downstreams(context, job.packed_job, instance_ms)
 
 
@@ -155,7 +149,7 @@ def release(context: ApplyContext, packed_job: bytes, instance_ms: int) -> int:
 
 def discarded(context: ApplyContext, packed_job: bytes, instance_ms: int) -> None:
     """Queues a check of the instances, here and downstream, that were set aside for a now discarded dead letter."""
-    if context.level < levels.INSTANCES_SET_ASIDE or not context.graph.has_edges:
+    if not context.graph.has_edges:
         return
     value = context.writer.get(context.tables.waits, packed_job + keys.pack_id(instance_ms))
     if value is not None and Instance.unpack(value).place == Place.ASIDE:

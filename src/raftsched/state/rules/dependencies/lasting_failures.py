@@ -4,7 +4,6 @@ A paused job counts its upstreams' failures, but passes none on. So a failure ma
 making its rule impossible to meet, although the instance is still OPEN or does not exist.
 """
 
-from raftsched.model import levels
 from raftsched.model.dag import Rule, Verdict, evaluate_rule
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.dependencies.excluded_upstreams import is_cancelled
@@ -18,10 +17,7 @@ _MAX_EDGES = 100
 
 def outcome_of_cancelled(context: ApplyContext, packed_job: bytes, instance: bytes = keys.NO_INSTANCE) -> Ended:
     """Returns FAILED if the job's upstreams had ruled out this instance before the job's cancel, and else SKIPPED."""
-    if (
-        context.level < levels.LASTING_FAILURES
-        or context.writer.get(context.tables.waits, packed_job + instance) is None
-    ):
+    if context.writer.get(context.tables.waits, packed_job + instance) is None:
         return Ended.SKIPPED
     return Ended.FAILED if FailureSearch(context, packed_job, edges=0).is_ruled_out(instance) else Ended.SKIPPED
 

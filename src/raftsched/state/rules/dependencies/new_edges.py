@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.dag import Rule, check_upstream_rule, topological_order
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.transitions import ExecutionState
@@ -85,7 +85,7 @@ def check(
     of_profile = [profile.dependency_rule for profile in profiles]
     if not any(of_profile) and not any(job.upstreams or job.upstream_positions for job in jobs):
         return None
-    known_rules = _RULES if context.level >= levels.ERROR_STEPS else _RULES_BEFORE_LEVEL_4
+    known_rules = _RULES
     for number, job in enumerate(jobs):
         rule = of_profile[job.profile]
         if rule or job.upstreams or job.upstream_positions:
@@ -246,11 +246,11 @@ def _outcome_after_cancel(context: ApplyContext, packed_job: bytes, job_row: byt
     execution_row = context.executions.get(execution_key)
     if execution_row and execution_row[rows.EXECUTION_STATUS] == ExecutionState.CANCELLED:
         is_replay = rows.cause_of(execution_row) == execution_pb2.EXECUTION_CAUSE_REPLAY
-        if is_replay and context.level >= levels.LASTING_FAILURES:
+        if is_replay:
             return Outcome(Ended.FAILED, execution)
         skip = context.writer.get(context.tables.skipped, packed_job + execution_row[rows.EXECUTION_SCHEDULED_FOR])
         is_late = skip and rows.SkippedRow.unpack(skip).reason == execution_pb2.SKIP_REASON_START_DEADLINE
-        if is_late and context.level >= levels.MISSED_DEADLINES_FAIL:
+        if is_late:
             return Outcome(Ended.MISSED, execution)
     return Outcome(outcome_of_cancelled(context, packed_job), execution)
 
@@ -267,7 +267,7 @@ def _is_paused_unmet(context: ApplyContext, packed_job: bytes, job_row: bytes) -
 
     Resuming it does not propagate that failure again, so a new downstream must count the failure now.
     """
-    if job_row[rows.JOB_STATE] != rows.JOB_BLOCKED_PAUSED or context.level < levels.PAUSES_OF_IDLE_JOBS:
+    if job_row[rows.JOB_STATE] != rows.JOB_BLOCKED_PAUSED:
         return False
     value = context.writer.get(context.tables.waits, packed_job + keys.NO_INSTANCE)
     return value is not None and Instance.unpack(value).state == InstanceState.UNMET

@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple
 
-from raftsched.model import levels
 from raftsched.model.limits import MINUTE_MS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
@@ -59,8 +58,6 @@ def has_open_replay(context: ApplyContext, packed_job: bytes, instance_ms: int) 
     Checks every execution of the tick that the job's own schedule did not fire, so also those of triggers, backfills
     and upstreams. Finds replays even after retention has deleted the original dead letter. Always false before level 3.
     """
-    if context.level < levels.RESULTS_KEPT_FOR_READERS:
-        return False
     indexed = with_prefix(context.writer, context.tables.extras, keys.extra_out_of_order(packed_job, instance_ms, b""))
     found = context.executions.get_many([key[-keys.ID_BYTES :] for key, _ in indexed])
     return not all(is_finished(execution_row) for _, execution_row in found)
@@ -76,7 +73,7 @@ class ResultReaders:
     def __init__(self, context: ApplyContext, limit: int) -> None:
         self._context = context
         self._downstreams_left, self._rows_left = max(1, limit), _MAX_ROWS
-        self._applies = context.level >= levels.RESULTS_KEPT_FOR_READERS and context.graph.has_edges
+        self._applies = context.graph.has_edges
         self._needed: dict[bytes, bool] = {}
         self._open: dict[_Run, Obstacle | None] = {}
         # Whether the slice has reached `limit` before it checked all downstreams of an execution. The next slice must

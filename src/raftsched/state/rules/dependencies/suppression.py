@@ -16,7 +16,6 @@ queue that starts as soon as the old job's execution ends. A successor has the h
 lines end it first. api/apply/stages.py orders the prunes of an apply.
 """
 
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.dependencies import workflows
 from raftsched.state.rules.jobs import bulk_actions
@@ -24,8 +23,6 @@ from raftsched.store.jobs import retirement_flags
 
 
 def is_suppressed(context: ApplyContext, packed_job: bytes) -> bool:
-    if context.level < levels.SUPPRESSION:
-        return False
     return retirement_flags.flag_of(
         context.writer, packed_job
     ) == retirement_flags.SUPPRESSED or is_suppressed_by_bulk_action(context, packed_job)

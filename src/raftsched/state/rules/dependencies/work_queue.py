@@ -14,7 +14,6 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Mapping, Sequence
 
-from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.ended_executions import EndedExecutions
@@ -64,9 +63,9 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: E
     packed_jobs = ended.batch.packed_jobs()
     found = context.writer.get_each(context.tables.edges, [packed_job + keys.NO_JOB for packed_job in packed_jobs])
     edge_kinds = {packed_job: kind for packed_job, kind in zip(packed_jobs, found, strict=True) if kind}
-    if context.level >= levels.RETIREMENT and is_any_retiring(context.writer):
+    if is_any_retiring(context.writer):
         edge_kinds |= dict.fromkeys(_replaced_recurring(context, packed_jobs), EDGES_RECURRING)
-    in_batches = status is ExecutionState.SUCCEEDED and context.level >= levels.BATCHED_NOTIFICATIONS
+    in_batches = status is ExecutionState.SUCCEEDED
     if edge_kinds:
         _add(context, _notifications(context, ended, edge_kinds, status), in_batches=in_batches)
     if status is not ExecutionState.DEAD_LETTER:
@@ -96,11 +95,10 @@ def _add(context: ApplyContext, items: Sequence[Work], *, in_batches: bool) -> N
             context.graph.add(work)
         return
     kinds = list(grouped([not work.instance for work in items], items))
-    if context.level >= levels.ONE_OFF_SUCCESSES_FIRST:
-        # The successes of one-off jobs are queued before those of recurring jobs. A one-off's success may be a replay
-        # that undoes its failure. Until that success is counted, a recurring downstream would skip each new tick
-        # because of the failure.
-        kinds.sort(key=lambda kind: not kind[0])
+    # The successes of one-off jobs are queued before those of recurring jobs. A one-off's success may be a replay
+    # that undoes its failure. Until that success is counted, a recurring downstream would skip each new tick
+    # because of the failure.
+    kinds.sort(key=lambda kind: not kind[0])
     for _, alike in kinds:
         for first in range(0, len(alike), BATCH):
             context.graph.add_batch(alike[first : first + BATCH])
@@ -111,7 +109,7 @@ def _notifications(
 ) -> list[Work]:
     """Builds the NOTIFY items for the executions of the jobs in `edge_kinds`, which says whether each job recurs."""
     items, kind, outcome = [], int(WorkKind.NOTIFY), int(new_edges.OUTCOMES[status])
-    if ended.are_skipped and context.level >= levels.MISSED_DEADLINES_FAIL:
+    if ended.are_skipped:
         outcome = Ended.MISSED
     batch = ended.batch
     fields = batch.ids, batch.causes & rows.CAUSE_BITS, batch["scheduled_for_ms"], batch["fired_ms"]
@@ -159,7 +157,7 @@ def _close_items(context: ApplyContext, ended: EndedExecutions, packed_jobs: Seq
             WorkKind.CLOSE,
             int.from_bytes(execution_row[rows.EXECUTION_JOB]),
             int.from_bytes(execution_row[rows.EXECUTION_SCHEDULED_FOR]),
-            int.from_bytes(execution_key) if context.level >= levels.BATCHED_NOTIFICATIONS else 0,
+            int.from_bytes(execution_key),
         )
         for execution_key, execution_row in (ended.items if recurring else ())
         if execution_row[rows.EXECUTION_PROFILE] in depending and execution_row[rows.EXECUTION_JOB] in recurring

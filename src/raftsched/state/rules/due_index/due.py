@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys
 from raftsched.store.arrays import Ints
@@ -33,7 +32,7 @@ def shards_to_fire(context: ApplyContext, asked: list[int]) -> list[int]:
 
     Such jobs start in the order in which they fire, so a faster node must not fire its shards ahead of others.
     """
-    keeps_order = context.level >= levels.FAIR_SHARES and 0 < len(asked) < keys.SHARDS
+    keeps_order = 0 < len(asked) < keys.SHARDS
     if keeps_order and (
         context.writer.get(context.tables.meta, META_FIFO) is not None
         or has_at_least(context.writer, context.tables.interned, bytes((keys.CONCURRENCY_KEY,)), 1)

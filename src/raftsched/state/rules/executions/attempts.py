@@ -8,7 +8,6 @@ from itertools import pairwise
 
 import numpy as np
 
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.metrics import event_counters
 from raftsched.store import arrays, keys, rows
@@ -50,7 +49,7 @@ def record(
         error=attempt_rows.cut_error(error),
         token=token,
     )
-    if attempt.is_interrupted and context.level >= levels.INTERRUPTED_ATTEMPTS:
+    if attempt.is_interrupted:
         _make_room_among_interrupted(context, execution_key)
     context.writer.put(context.tables.attempts, keys.attempt(execution_key, token), attempt.pack())
     drop_oldest(context, context.tables.attempts, execution_key, keep=MAX_ATTEMPTS)

@@ -13,7 +13,6 @@ from collections.abc import Iterator, Mapping, Sequence, Set
 
 import numpy as np
 
-from raftsched.model import levels
 from raftsched.model.suspicion import BORROWS, is_suspect
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
@@ -34,7 +33,7 @@ _WATCHED = (ExecutionState.PENDING, ExecutionState.LEASED)
 
 def watch(context: ApplyContext, executions: Sequence[int]) -> None:
     """Sets a timer for each of these newly ready executions that has unfinished children."""
-    if context.level >= levels.BORROWED_PLACES and context.writer.has_rows(context.tables.families):
+    if context.writer.has_rows(context.tables.families):
         for execution, family in families.among_executions(context.writer, executions):
             if family.replaying or any(spawn.unfinished for spawn in families.spawns(context.writer, family.id)):
                 _set_timer(context, execution, _FIRST_PERIOD_MS)

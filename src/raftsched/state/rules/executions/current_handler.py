@@ -10,7 +10,6 @@ when the schedule does (commands/named_schedules/rerouting.py). A leased one mov
 from collections.abc import Iterable
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
@@ -32,10 +31,8 @@ def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes, *, 
     profile_key = execution_row[rows.EXECUTION_PROFILE]
     own, present = context.catalog.profile(profile_key), context.catalog.profile(job_row[rows.JOB_PROFILE])
     content_type = present.message.content_type
-    is_retyped = (
-        takes_payload and context.level >= levels.OWN_PAYLOAD_TYPES and content_type != own.message.content_type
-    )
-    is_moved = context.level >= levels.HANDLER_ROUTING and (own.handler, own.queue) != (present.handler, present.queue)
+    is_retyped = takes_payload and content_type != own.message.content_type
+    is_moved = (own.handler, own.queue) != (present.handler, present.queue)
     gains_grace = present.at_most_once_grace_ms > 0 and not own.at_most_once_grace_ms
     if not (is_moved or is_retyped or gains_grace):
         return own
@@ -58,8 +55,6 @@ def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes, *, 
 
 def reroute_stranded(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     """Gives the job's new handler and queue to its waiting executions that no connected worker could run otherwise."""
-    if context.level < levels.HANDLER_ROUTING:
-        return
     for execution_key, execution_row in unfinished.in_flight(context, packed_job, job_row)[0]:
         status, own = (
             execution_row[rows.EXECUTION_STATUS],
@@ -76,7 +71,7 @@ def reroute_stranded(context: ApplyContext, packed_job: bytes, job_row: bytes) -
 
 def follows_schedule(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
     """Whether the job's executions always move to its queue. That includes a flow of a schedule that was removed."""
-    if context.level < levels.RUNS_FOLLOW_SCHEDULES or job_row[rows.JOB_NAME_BYTES] == rows.NO_NAME:
+    if job_row[rows.JOB_NAME_BYTES] == rows.NO_NAME:
         return False
     namespace, writer = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace, context.writer
     is_saved = schedule_records.is_saved_by_name(writer, packed_job, namespace, rows.job_name(job_row))
@@ -94,8 +89,6 @@ def move_waiting(context: ApplyContext, job_row: bytes, executions: Iterable[unf
 
 def on_ready_again(context: ApplyContext, ready: ExecutionBatch) -> None:
     """Call after executions have returned to the ready queue, since their schedules may have moved meanwhile."""
-    if context.level < levels.RUNS_FOLLOW_SCHEDULES:
-        return
     # Firing has just read the heads of these jobs, whereas each definition may have to come from the disk.
     profiles = job_heads.profiles_of(context.writer, jobs := ready["job"])
     for at in (profiles != ready["profile"]).nonzero()[0].tolist():

@@ -6,7 +6,7 @@ These functions handle one execution at a time. From level 4 on, batch_failures.
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from raftsched.model import levels, suspicion
+from raftsched.model import suspicion
 from raftsched.model.limits import ERROR_MAX_BYTES, MAX_LOST_LEASES, MAX_LOST_LEASES_IN_ALL
 from raftsched.model.retry import (
     OUTCOME_UNKNOWN_CLASS,
@@ -177,7 +177,7 @@ def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, fa
         first_began_ms,
         _error_of(execution_row),
     )
-    if RETURNED_CLASS in failure.classes and context.level >= levels.HANDOVERS:
+    if RETURNED_CLASS in failure.classes:
         # Only the owner of the job's shard would fire it. If that node has died, later jobs would overtake it.
         retries.leave_backoff(context, execution_key, context.executions.get(execution_key) or execution_row)
         retries.make_retries_ready(context, [keys.unpack_id(execution_key)])
@@ -233,7 +233,7 @@ def lose(
             error = f"lost its lease {lost} times: {_KILLS_WORKERS if is_culprit else _LOST_TOO_OFTEN}"
             _make_dead_letter(context, execution_key, counted, profile.namespace, _first_began_ms(execution_row), error)
             continue
-        has_begun = execution_row[_STATUS] == ExecutionState.RUNNING or context.level < levels.PROVEN_TIMEOUTS
+        has_begun = execution_row[_STATUS] == ExecutionState.RUNNING
         first_began_ms = _first_began_ms(execution_row) if profile.message.max_elapsed_ms and has_begun else None
         after = suspicion.after_crash(before, crashed_with) if crashed_with else before
         value = rows.changed_execution(
@@ -283,8 +283,6 @@ def _was_interrupted(context: ApplyContext, execution_key: bytes) -> bool:
 
     `max_elapsed` limits when an attempt starts. This attempt started in time, and the next lease only continues it.
     """
-    if context.level < levels.INTERRUPTED_ATTEMPTS:
-        return False
     latest = next(shared_attempts.newest_first(context.writer, keys.unpack_id(execution_key)), None)
     return latest is not None and latest.is_interrupted
 
@@ -299,7 +297,7 @@ def end_as_cancelled(context: ApplyContext, execution_key: bytes, execution_row:
 def cancel_by_report(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
     """Applies a failure with `cancels`."""
     is_wanted = not execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED
-    if failure.retry_after_ms and is_wanted and context.level >= levels.HANDOVERS:
+    if failure.retry_after_ms and is_wanted:
         _hand_over(context, execution_key, execution_row, failure)
     else:
         end_as_cancelled(context, execution_key, execution_row, failure)
@@ -383,8 +381,7 @@ def schedule_retry(
 
     The attempt ended without crashing its worker, so the execution is no longer a suspect.
     """
-    if context.level >= levels.CLAMPED_RUN_TIMES:
-        execution_row = run_times.before_backoff(context, execution_row)
+    execution_row = run_times.before_backoff(context, execution_row)
     execution_row = rows.changed_execution(
         execution_row,
         status=status,

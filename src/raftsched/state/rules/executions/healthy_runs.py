@@ -1,6 +1,6 @@
 """Applies model/losses.py: an attempt that made progress or ran for long does not count against its execution."""
 
-from raftsched.model import levels, suspicion
+from raftsched.model import suspicion
 from raftsched.model.losses import HEALTHY_RUN_MS, LostAttempt
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
@@ -14,8 +14,6 @@ def record_loss(context: ApplyContext, execution_key: bytes, execution_row: byte
     """Takes the row from before a lost lease. Returns the strikes after it, and the suspicion that a crash raises."""
     row, writer = rows.ExecutionRow.unpack(execution_row), context.writer
     lost_leases = row.lost_leases + 1
-    if context.level < levels.HEALTHY_RUNS:
-        return lost_leases, row.suspicion
     stored = writer.get(context.tables.progress, execution_key)
     progress = ProgressRow.unpack(stored) if stored else None
     journal = journals.of_execution(writer, keys.unpack_id(execution_key))
@@ -36,7 +34,7 @@ def on_heartbeat(context: ApplyContext, session: int) -> None:
 
     All executions of a lease block have the same suspicion, so they are cleared together.
     """
-    if not context.suspects.any_leased_by(session) or context.level < levels.HEALTHY_RUNS:
+    if not context.suspects.any_leased_by(session):
         return
     for lease in lease_blocks.of_session(context, session):
         block = lease_blocks.find(context, lease)

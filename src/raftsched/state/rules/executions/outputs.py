@@ -5,7 +5,6 @@ Below level 6, notes have no kind, so there are only plain rows (store/execution
 
 from collections.abc import Sequence
 
-from raftsched.model import levels
 from raftsched.model.limits import EXECUTION_OUTPUT_MAX_BYTES
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions.attempts import drop_oldest
@@ -86,7 +85,7 @@ def on_return(context: ApplyContext, returned: ExecutionBatch, results: Sequence
         keys.pack_id(ids.item(-1) + 1), 0
     ):
         return results
-    stored, may_share = [*results], bool(results) and context.level >= levels.SHARED_RESULTS
+    stored, may_share = [*results], bool(results)
     for execution in [*ids_with_rows(cursor, b"", ids.tolist())]:
         at, execution_key = int(ids.searchsorted(execution)), keys.pack_id(execution)
         key = keys.attempt(execution_key, token := returned["token"].item(at))

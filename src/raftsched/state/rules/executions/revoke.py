@@ -2,11 +2,10 @@
 
 from collections.abc import Sequence
 
-from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import LeaseEnded
-from raftsched.state.rules.executions import completions, lease_blocks, retries, stopping_handlers
+from raftsched.state.rules.executions import completions, retries, stopping_handlers
 from raftsched.state.rules.executions.transitions import RETRY, REVOKE
 from raftsched.store import keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
@@ -49,11 +48,7 @@ def revoke_all(context: ApplyContext, executions: Sequence[tuple[bytes, bytes]],
 
 def _end_lease(context: ApplyContext, lease: bytes, leased: dict[bytes, bytes], reason: int) -> None:
     """Removes executions, given as rows by key, from their lease block, and has their handlers stopped."""
-    if context.level >= levels.STOPPING_HANDLERS:
-        awaited = stopping_handlers.end_leases(context, ExecutionBatch.of_rows([*leased], [*leased.values()]))
-    else:
-        awaited = stopping_handlers.add(context, leased.items())
-        lease_blocks.remove(context, lease, b"".join(leased))
+    awaited = stopping_handlers.end_leases(context, ExecutionBatch.of_rows([*leased], [*leased.values()]))
     session, token = keys.unpack_pair(lease)
     context.effects.leases_ended.append(LeaseEnded(session, token, [*map(keys.unpack_id, leased)], reason, awaited))
 

@@ -6,7 +6,6 @@ overlap policy (occurrences/deferral.py). At level 5, only a cancelled handler c
 
 from collections.abc import Iterable
 
-from raftsched.model import levels
 from raftsched.model.limits import STOP_WAIT_MAX_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions import lease_blocks, unfinished
@@ -56,8 +55,6 @@ def _list(context: ApplyContext, packed_job: bytes, attempt: bytes) -> None:
 
 def add(context: ApplyContext, leased: Iterable[tuple[bytes, bytes]]) -> dict[int, bool]:
     """Like `end_leases` for each (key, row), but the caller ends the leases."""
-    if context.level < levels.KEY_HOLDERS:
-        return {}
     candidates = [_handler_of(context, *execution) for execution in leased]
     handlers = [one for one in candidates if one.profile or one.concurrency_key or one.root]
     for handler in handlers:
@@ -70,7 +67,7 @@ def add(context: ApplyContext, leased: Iterable[tuple[bytes, bytes]]) -> dict[in
 def _handler_of(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> StoppingHandler:
     row = rows.ExecutionRow.unpack(execution_row)
     profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
-    until_ms, holds_all = context.now_ms + STOP_WAIT_MAX_MS, context.level >= levels.STOPPING_HANDLERS
+    until_ms, holds_all = context.now_ms + STOP_WAIT_MAX_MS, True
     if profile.run_timeout_ms and not holds_all:
         until_ms = min(until_ms, row.leased_ms + profile.run_timeout_ms)
     return StoppingHandler(

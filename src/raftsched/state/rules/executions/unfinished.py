@@ -10,7 +10,7 @@ executions (occurrences/deferral.py).
 
 from itertools import islice
 
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
@@ -40,7 +40,7 @@ def in_flight(context: ApplyContext, packed_job: bytes, job_row: bytes) -> tuple
     execution may start a downstream job, whose overlap policy must get the ticks in ascending order.
     """
     found, has_more = _newest_first(context, packed_job, job_row)
-    return found[::-1] if context.level >= levels.OLDEST_RUN_FIRST else found, has_more
+    return found[::-1], has_more
 
 
 def _newest_first(context: ApplyContext, packed_job: bytes, job_row: bytes) -> tuple[list[Execution], bool]:

@@ -7,7 +7,6 @@ the remaining ticks one at a time, `interval_ms` apart.
 
 from dataclasses import replace
 
-from raftsched.model import levels
 from raftsched.model.limits import JITTER_MAX_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.dependencies import workflows
@@ -117,7 +116,7 @@ def _is_paused(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool
     name is checked instead.
     """
     writer = context.writer
-    if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED or context.level < levels.PAUSES_OF_IDLE_JOBS:
+    if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
         return job_row[rows.JOB_STATE] == rows.JOB_PAUSED
     if completed_pause.is_paused(context, packed_job):
         return True

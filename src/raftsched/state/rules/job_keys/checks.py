@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from itertools import compress
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.creation.checks import Profiles
@@ -30,7 +30,6 @@ def checked_sends(
     flags = [profile.has_key for profile in profiles]
     if not command.HasField("job_keys") and not any(flags):
         return ()
-    levels.require(levels.JOB_KEYS, context.level, field="job_keys")
     texts, policies = command.job_keys.keys[:], [*map(_policy, command.job_keys.policies)]
     positions = command.job_keys.positions[:] or [0] * len(texts)
     if [*map(bool, texts)] != [*map(flags.__getitem__, jobs.profiles)]:

@@ -4,7 +4,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
-from raftsched.model import levels
 from raftsched.model.errors import PermissionDenied
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.creation.checks import Profiles
@@ -106,7 +105,7 @@ def _stored(context: ApplyContext, packed_job: bytes, job_row: bytes, execution_
         one.queues += (context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).source.queue,)
         one.is_past_deadline = start_deadline.has_expired(context, execution_row)
         one.has_begun, one.is_replay = places.has_begun(execution_row), rows.cause_of(execution_row) != 0
-        if one.is_replay and not one.has_begun and context.level >= levels.REPLAYS_KEEP_PLACE:
+        if one.is_replay and not one.has_begun:
             replay = job_row[rows.JOB_LAST_EXECUTION]
             has_progress = context.writer.get(context.tables.progress, replay) is not None
             one.continues = has_progress or journals.of_execution(context.writer, keys.unpack_id(replay)) is not None

@@ -17,7 +17,6 @@ from itertools import filterfalse, islice
 
 import numpy as np
 
-from raftsched.model import levels
 from raftsched.model.limits import STOP_WAIT_MAX_MS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
@@ -120,7 +119,7 @@ def _has_outlasted_its_row(context: ApplyContext, handler: StoppingHandler) -> b
 
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
     """Must run before the jobs leave their places. A parent succeeds only after its last child has ended."""
-    if status != ExecutionState.SUCCEEDED and context.level >= levels.KEY_HOLDERS:
+    if status != ExecutionState.SUCCEEDED:
         for _, family in families.among_executions(context.writer, ended.batch.ids.tolist()):
             if family.children and (root := key_holders.root_of(context.writer, family.job)):
                 key_holders.put(context.writer, key_holders.family_rows(family.id, root))
@@ -132,7 +131,7 @@ def on_replayed(context: ApplyContext, job: int) -> None:
 
     The key's waiting job is deferred again if it must be. A job that has begun continues.
     """
-    if context.level < levels.KEY_HOLDERS or not (root := key_holders.root_of(context.writer, job)):
+    if not (root := key_holders.root_of(context.writer, job)):
         return
     if siblings := families.range_of(context.writer, job):
         family = families.get(context.writer, siblings.family)

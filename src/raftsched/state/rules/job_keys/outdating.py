@@ -6,7 +6,6 @@ The jobs of a key first run in order of id. So a job that ends needs to update o
 from itertools import islice
 from operator import attrgetter
 
-from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
@@ -21,7 +20,7 @@ from raftsched.store.meta.meta_keys import META_OUTDATING
 
 
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
-    if context.level >= levels.OUTDATED_DEAD_LETTERS and any(map(attrgetter("has_key"), ended.traits)):
+    if any(map(attrgetter("has_key"), ended.traits)):
         has_key = ended.columns.each(lambda traits: traits.has_key) != 0
         _record(context, ended.batch.where(has_key & (ended.batch["token"] != 0)))
 

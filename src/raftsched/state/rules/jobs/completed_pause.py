@@ -5,7 +5,6 @@ both. The flag is cleared by a resume, or when no such work remains. If `apply` 
 schedule has already ended, the new job gets the flag too, so that it is still paused if it later gets a new schedule.
 """
 
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 from raftsched.store.jobs.backfill_rows import running_backfills
@@ -14,11 +13,7 @@ from raftsched.store.writer import has_at_least
 
 def pause_if_work_pending(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
     """Pauses the job if it is COMPLETED and has queued occurrences or a running backfill. Returns whether it did."""
-    if (
-        context.level < levels.PAUSES_OF_IDLE_JOBS
-        or job_row[rows.JOB_STATE] != rows.JOB_COMPLETED
-        or not _has_pending_work(context, packed_job)
-    ):
+    if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED or not _has_pending_work(context, packed_job):
         return False
     set_paused(context, packed_job)
     return True
@@ -26,7 +21,7 @@ def pause_if_work_pending(context: ApplyContext, packed_job: bytes, job_row: byt
 
 def set_paused(context: ApplyContext, packed_job: bytes) -> None:
     """Pauses a COMPLETED job, whether or not it has work."""
-    if context.level >= levels.PAUSES_OF_IDLE_JOBS and not is_paused(context, packed_job):
+    if not is_paused(context, packed_job):
         context.writer.put(context.tables.extras, _key(packed_job), keys.pack_id(context.now_ms))
 
 

@@ -9,7 +9,6 @@ job; otherwise the next deployment would create and run the job again.
 from collections.abc import Mapping
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
@@ -104,9 +103,7 @@ def on_jobs_removed(context: ApplyContext, jobs: Mapping[bytes, bytes], last_row
             declared = get_declaration(writer, _key_of_job(context, job_row))
             if declared is not None and declared.id == keys.unpack_id(packed_job):
                 declared.has_run = job_row[rows.JOB_STATE] == rows.JOB_FIRED
-                if context.level >= levels.DECLARED_UPSTREAMS and (
-                    last_row := last_rows.get(job_row[rows.JOB_LAST_EXECUTION])
-                ):
+                if last_row := last_rows.get(job_row[rows.JOB_LAST_EXECUTION]):
                     declared.ended = _final_state(context, last_row)
                 _keep_if_has_run(context, declared)
     if not context.graph.has_edges:
@@ -126,7 +123,7 @@ def on_jobs_removed(context: ApplyContext, jobs: Mapping[bytes, bytes], last_row
 def _final_state(context: ApplyContext, last_row: bytes) -> int:
     """Returns the state that later downstreams count. A cancelled replay leaves its dead letter's failure."""
     status, is_replay = last_row[rows.EXECUTION_STATUS], rows.cause_of(last_row) == execution_pb2.EXECUTION_CAUSE_REPLAY
-    has_failed = is_replay and status == ExecutionState.CANCELLED and context.level >= levels.LASTING_FAILURES
+    has_failed = is_replay and status == ExecutionState.CANCELLED
     return ExecutionState.DEAD_LETTER if has_failed else status
 
 
@@ -143,8 +140,7 @@ def on_workflow_removed(context: ApplyContext, workflow: int) -> None:
             context.writer.delete(context.tables.declared, pruned)
     if context.writer.has_rows(context.tables.declared):
         context.writer.delete(context.tables.declared, declared_keys.workflow_name(workflow))
-        if context.level >= levels.NAME_HISTORY:
-            context.writer.delete(context.tables.declared, declared_keys.adopted(workflow))
+        context.writer.delete(context.tables.declared, declared_keys.adopted(workflow))
 
 
 def _keep_if_has_run(context: ApplyContext, declared: command_pb2.Declaration) -> None:

@@ -12,7 +12,6 @@ from itertools import islice
 
 import lmdb
 
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import find_among, seek_back
@@ -58,10 +57,9 @@ def apply_changes(context: ApplyContext) -> None:
 
 def update_job(context: ApplyContext, packed_job: bytes, *, has_succeeded: bool = False) -> None:
     """Updates the stored counts to match the job's current row, or its deletion."""
-    if context.level >= levels.STORED_COUNTS:
-        job_row = job_table.get(context.writer, packed_job)
-        _update_pause_count(context, packed_job, job_row)
-        _update_watch(context, packed_job, job_row, has_succeeded=has_succeeded)
+    job_row = job_table.get(context.writer, packed_job)
+    _update_pause_count(context, packed_job, job_row)
+    _update_watch(context, packed_job, job_row, has_succeeded=has_succeeded)
 
 
 def _update_pause_count(context: ApplyContext, packed_job: bytes, job_row: bytes | None) -> None:
@@ -103,9 +101,7 @@ def _is_watched(job_row: bytes) -> bool:
 def count_dead_letter(context: ApplyContext, entry: bytes, change: int) -> None:
     """Counts a row that was added to `dead_letters` (`change` is 1) or removed from it (-1)."""
     context.state.dead_letters += change
-    if context.level >= levels.STORED_COUNTS and entry > (
-        context.writer.get(context.tables.stored_counts, DEAD_LETTERS_LEFT) or b""
-    ):
+    if entry > (context.writer.get(context.tables.stored_counts, DEAD_LETTERS_LEFT) or b""):
         _add_dead(context, keys.unpack_dead_letter(entry)[0], change)
 
 

@@ -11,7 +11,6 @@ missed can therefore be counted even after they were trimmed.
 from dataclasses import dataclass
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.limits import CATCH_UP_MAX, CATCH_UP_NONE_WINDOW_MS, MISSED_AFTER_MS, SECOND_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
@@ -79,7 +78,7 @@ def plan(
         omitted = timetable.omitted(passed_last_ms, fire_ms)
         if number is not None and passed_last_ms == tick_ms:
             omitted = timetable.forgotten_after(tick_ms, number)
-        if omitted and is_cut_off and timetable.holds(tick_ms) and context.level >= levels.OUTAGE_LOOKBACK:
+        if omitted and is_cut_off and timetable.holds(tick_ms):
             # Nothing is skipped yet. Once the table reaches the present, the range will end at a stored tick.
             return Plan(0, tick_ms, number, tick_ms, latest_ms, is_cut_off)
         passed = before + 1 + omitted
@@ -144,12 +143,12 @@ def advanced_many(context: ApplyContext, schedules: Ints, jobs: Ints, due_ms: In
 
 def runs_in_batches(context: ApplyContext) -> bool:
     """Whether late jobs that skip no tick may fire without a Plan. Below level 6, each fires singly."""
-    return context.level >= levels.BATCHED_CATCH_UP
+    return True
 
 
 def batches_any_settings(context: ApplyContext) -> bool:
     """Whether `runs_in_batches` covers all settings, and not only the policy ALL without a window or an interval."""
-    return context.level >= levels.BATCHED_LATE_TICKS
+    return True
 
 
 def ticks_in_turn(context: ApplyContext, profile: Profile, packed_job: bytes, tick_ms: int, until_ms: int) -> int:
@@ -203,7 +202,7 @@ def _was_paused(context: ApplyContext, profile: Profile, packed_job: bytes, tick
     due_ms = profile.due_ms(keys.unpack_id(packed_job), tick_ms)
     # A tick that was due during the pause but is still on time does not count. The batch path of firing runs such a
     # tick without checking for a pause, and both paths must give the same result.
-    is_on_time = context.level >= levels.ON_TIME_TICKS_AFTER_PAUSE and not is_missed(due_ms, context.now_ms)
+    is_on_time = not is_missed(due_ms, context.now_ms)
     return paused_ms <= due_ms <= resumed_ms and not is_on_time
 
 

@@ -21,7 +21,6 @@ Invariants:
 from collections.abc import Iterator
 from itertools import islice
 
-from raftsched.model import levels
 from raftsched.model.limits import OVERLAP_LIMIT_MAX
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
@@ -38,7 +37,7 @@ from raftsched.store.jobs import job_table, key_holders, predecessors
 def admit(context: ApplyContext, packed_job: bytes, job_row: bytes, execution_key: bytes) -> None:
     """Defers a new, ready execution unless a place is free and no other execution waits for it."""
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
-    if context.level < levels.DEFERRED_OVERLAP or not settings.places(job_row):
+    if not settings.places(job_row):
         return
     is_first = not any(has_deferred(context, one) for one in _sharing(context, packed_job))
     if is_first and _free_places(context, packed_job, besides=execution_key):

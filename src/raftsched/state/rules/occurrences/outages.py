@@ -18,7 +18,6 @@ scan of the jobs (commands/restamp.py) notes the lookbacks, and pins the starts 
 from collections.abc import Iterable
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.limits import SECOND_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Schedule
@@ -36,7 +35,7 @@ _MAX_EDGES_READ = 32
 def note_settings(context: ApplyContext, schedule: Schedule, settings: command_pb2.Profile) -> None:
     """Widens the schedule's lookback for a job that gets this schedule or these settings."""
     lookback = lookback_of(settings)
-    if lookback != SHORTEST_LOOKBACK and not schedule.every_ms and context.level >= levels.OUTAGE_LOOKBACK:
+    if lookback != SHORTEST_LOOKBACK and not schedule.every_ms:
         context.ticks.widen_lookback(schedule.id, lookback)
 
 
@@ -49,8 +48,6 @@ def lookback_of(settings: command_pb2.Profile) -> Lookback:
 
 def note_joins(context: ApplyContext, join_keys: Iterable[bytes]) -> None:
     """Widens the lookbacks of the roots of these new jobs, unless all those roots share one schedule."""
-    if context.level < levels.OUTAGE_LOOKBACK:
-        return
     seen, roots = set(join_keys), []
     found = [*seen]
     while found:
@@ -68,7 +65,7 @@ def note_joins(context: ApplyContext, join_keys: Iterable[bytes]) -> None:
 
 def note_downstreams(context: ApplyContext, schedule_key: bytes, packed_job: bytes) -> None:
     """Widens the lookback of the job's new or former schedule if a join below the job may have another root."""
-    if context.level < levels.OUTAGE_LOOKBACK or not context.graph.has_edges or schedule_key == rows.NO_SCHEDULE:
+    if not context.graph.has_edges or schedule_key == rows.NO_SCHEDULE:
         return
     below = [packed_job]
     edges = (key for one in below for key, kind in with_prefix(context.writer, context.tables.edges, one) if not kind)
@@ -93,7 +90,7 @@ def _keep_all(context: ApplyContext, schedule_key: bytes) -> None:
 
 def pin(context: ApplyContext, schedule: Schedule, time_ms: int) -> bool:
     """Pins the time if the table of this schedule, which is in use, may lack ticks up to it. Returns whether it did."""
-    return context.level >= levels.OUTAGE_LOOKBACK and not schedule.every_ms and context.ticks.pin(schedule.id, time_ms)
+    return not schedule.every_ms and context.ticks.pin(schedule.id, time_ms)
 
 
 def pin_now(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
@@ -157,7 +154,7 @@ def record_omitted(
     Catch-up usually skips such ticks together with `tick_ms`. It does not if the job was given a longer lookback after
     they were omitted. Their times are unknown, so the range has all whole seconds between the two stored ticks.
     """
-    if context.level < levels.OUTAGE_LOOKBACK or timetable.is_interval or (next_ms := timetable.after(tick_ms)) is None:
+    if timetable.is_interval or (next_ms := timetable.after(tick_ms)) is None:
         return
     if count := timetable.omitted(tick_ms, next_ms):
         first_ms, last_ms, number = tick_ms + SECOND_MS, next_ms - SECOND_MS, timetable.newest_number(tick_ms) + 1

@@ -12,7 +12,6 @@ cancel it, and any new execution may have to wait before it is ready; see deferr
 from dataclasses import dataclass
 from itertools import islice
 
-from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
@@ -309,9 +308,8 @@ def _replace(context: ApplyContext, packed_job: bytes) -> bool:
         skip_queued(context, *earlier, execution_pb2.SKIP_REASON_OVERLAP)
     execution_keys = unfinished.of_job(context, packed_job, REPLACE_AT_ONCE)
     execution_keys += [execution_key for execution_key, _ in predecessor_runs.inherited_executions(context, packed_job)]
-    if context.level >= levels.DEFERRED_OVERLAP:
-        found = dict(context.executions.get_many(sorted(execution_keys)))
-        execution_keys = [key for key in execution_keys if rows.cause_of(found[key]) != _REPLAY]
+    found = dict(context.executions.get_many(sorted(execution_keys)))
+    execution_keys = [key for key in execution_keys if rows.cause_of(found[key]) != _REPLAY]
     for execution_key in execution_keys:
         execution_row = context.executions.get_all([execution_key])[0]
         revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REPLACED)
@@ -340,7 +338,7 @@ def _spawn(
 ) -> tuple[bytes, bytes]:
     before = job_row[rows.JOB_LAST_EXECUTION]
     was_unfinished = settings.overlap == _SKIP and _is_unfinished(context, before)
-    if profile is not None and context.level >= levels.OWN_PAYLOAD_TYPES:
+    if profile is not None:
         profile = payload_types.at_start(context, job_row, cause, profile)
     execution_key, job_row = spawn(context, packed_job, job_row, scheduled_for_ms, cause, profile=profile)
     if payload is not None:
@@ -356,7 +354,7 @@ def _spawn(
         unfinished.track(context, packed_job)
         unfinished.add(context, packed_job, before)
         unfinished.add(context, packed_job, execution_key)
-    has_own_signals = cause == execution_pb2.EXECUTION_CAUSE_TRIGGER and context.level >= levels.SIGNALS_PER_RUN
+    has_own_signals = cause == execution_pb2.EXECUTION_CAUSE_TRIGGER
     if has_own_signals and not is_recurring(context.writer, packed_job, job_row):
         signal_rows.set_triggered(context.writer, keys.unpack_id(execution_key))
     if cause not in _OF_SCHEDULE:
@@ -374,7 +372,7 @@ def set_own_payload(
 
     `is_old` means that the payload is a copy of the job's payload from before an update.
     """
-    flags = rows.OWN_PAYLOAD | (rows.OLD_PAYLOAD if is_old and context.level >= levels.OWN_PAYLOAD_TYPES else 0)
+    flags = rows.OWN_PAYLOAD | (rows.OLD_PAYLOAD if is_old else 0)
     execution_row = context.executions.get_all([execution_key])[0]
     size_bytes = len(payload) if isinstance(payload, bytes) else payload.size_bytes
     value = rows.changed_execution(execution_row, add_flags=flags, payload_bytes=size_bytes)

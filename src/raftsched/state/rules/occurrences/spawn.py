@@ -89,7 +89,7 @@ def spawn_downstreams(context: ApplyContext, met: Sequence[tuple[bytes, bytes, i
     context.state.executions += len(met)
     batch = ExecutionBatch.of_rows(id_columns.pack_id_range(first, len(met)), execution_rows)
     context.executions.append(batch)
-    context.job_writer.put_heads(context.writer, packed_jobs, job_rows)
+    job_table.put_heads(context.writer, packed_jobs, job_rows)
     context.writer.put_same(context.tables.extras, index_keys, b"")
     context.ready.add(batch.ids, batch["profile"])
     return zip(packed_jobs, range(first, first + len(met)), strict=True)

@@ -9,7 +9,6 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from raftsched.model import levels
 from raftsched.model.handler_sets import CRONTAB_SOURCE_LABEL, SHELL_HANDLER
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
@@ -90,7 +89,7 @@ def record(context: ApplyContext, packed_job: bytes, job_row: bytes, scheduled_f
 
 def skip_unfired(context: ApplyContext, packed_job: bytes, job_row: bytes, scheduled_for_ms: int, cause: int) -> None:
     """Like `record`, for an occurrence without an execution, whose end would have informed the job's error steps."""
-    if _has_downstreams(context, packed_job) and context.level >= levels.MISSED_DEADLINES_FAIL:
+    if _has_downstreams(context, packed_job):
         job = keys.unpack_id(packed_job)
         context.graph.add(Work(WorkKind.NOTIFY, job, scheduled_for_ms, ended=Ended.MISSED, opens_ms=context.now_ms))
     record(context, packed_job, job_row, scheduled_for_ms, cause)
@@ -104,7 +103,7 @@ def skip_expired_ticks(
     Skips none if the ticks need separate handling: `catch_up_interval` spaces them out, error steps learn of each, one
     may have run before the clock was set back, or the tick table lacks some.
     """
-    if context.level < levels.BATCHED_START_DEADLINES or not has_passed(context, settings, tick_ms, 0):
+    if not has_passed(context, settings, tick_ms, 0):
         return tick_ms
     if settings.catch_up_interval_ms or _has_downstreams(context, packed_job) or tick_ms <= context.rewind.ran_until_ms:
         return tick_ms
@@ -123,8 +122,6 @@ def skip_stale_runs(context: ApplyContext, heads: JobHeads, due_ms: Ints, chosen
     until the following tick. A run that a worker could take keeps its place in the queue up to its deadline, or a
     backlog could starve the job.
     """
-    if context.level < levels.STALE_RUNS_GIVE_WAY:
-        return False
     chosen = chosen & (heads["schedule"] != 0) & (heads["last_execution"] != 0)
     chosen[chosen] = context.executions.statuses(heads["last_execution"][chosen]) == ExecutionState.PENDING
     ticks_ms, execution_keys = heads["scheduled_for_ms"][chosen], arrays.as_keys(heads["last_execution"][chosen])
@@ -185,7 +182,7 @@ def without_expired(
 
 def on_deadlines(context: ApplyContext, timers: Sequence[bytes], budget: Budget) -> None:
     """Deletes expired START_DEADLINE timers, and skips their unstarted occurrences, until the budget is spent."""
-    size = _TIMERS_AT_ONCE if context.level >= levels.BATCHED_START_DEADLINES else 1
+    size = _TIMERS_AT_ONCE
     for start in range(0, len(timers), size):
         if budget.is_spent:
             break
@@ -234,10 +231,6 @@ def _skip_waiting(context: ApplyContext, executions: Sequence[tuple[bytes, bytes
 
 def _skip_all(context: ApplyContext, executions: Sequence[tuple[bytes, bytes]]) -> None:
     """Like `skip` for each (key, row), but notifies the listeners only once."""
-    if context.level < levels.BATCHED_START_DEADLINES:
-        for execution_key, execution_row in executions:
-            skip(context, execution_key, execution_row)
-        return
     end_all_as_revoked(context, executions, are_skipped=True)
     for _, execution_row in executions:
         _record_ended(context, execution_row)

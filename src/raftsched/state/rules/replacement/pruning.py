@@ -11,10 +11,9 @@ A *root* is a job without upstreams. A *predecessor* is an earlier job or workfl
 from collections.abc import Iterator, Mapping, Sequence
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions import unfinished
-from raftsched.state.rules.executions.revoke import revoke, revoke_all
+from raftsched.state.rules.executions.revoke import revoke_all
 from raftsched.state.rules.firing import backfills
 from raftsched.state.rules.jobs import operation_queue
 from raftsched.state.rules.occurrences import overlap
@@ -64,7 +63,7 @@ def _prune_jobs(context: ApplyContext, declared: command_pb2.Declaration, jobs: 
     roots = {key: row for key, row in jobs.items() if not context.catalog.profile(row[rows.JOB_PROFILE]).depends}
     unstarted, has_others = ({}, True) if is_single else _unstarted_runs(context, roots)
     # Cancelling executions one by one is slow, but that order of writes is part of level 3's digest.
-    for group in [[*jobs]] if context.level >= levels.BATCHED_PRUNING else ([packed_job] for packed_job in jobs):
+    for group in [[*jobs]]:
         for packed_job in group:
             retired.set_flag(
                 context, packed_job, retirement_flags.PRUNED, retirement_flags.successor_of(context.writer, packed_job)
@@ -151,8 +150,4 @@ def _cancel_unstarted(context: ApplyContext, packed_job: bytes, job_row: bytes) 
 
 def _revoke_unstarted(context: ApplyContext, executions: Sequence[unfinished.Execution]) -> None:
     unstarted = [one for one in executions if unfinished.is_unstarted(one[1])]
-    if context.level >= levels.BATCHED_PRUNING:
-        revoke_all(context, unstarted, worker_pb2.CANCEL_REASON_REQUESTED)
-    else:
-        for execution_key, execution_row in unstarted:
-            revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
+    revoke_all(context, unstarted, worker_pb2.CANCEL_REASON_REQUESTED)

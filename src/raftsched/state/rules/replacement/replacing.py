@@ -12,7 +12,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.occurrences import catch_up, overlap, overlap_queue, skipped, start_deadline
@@ -65,9 +64,7 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
             continue
         successor = successor_of.get(packed_job)
         # The link to the successor serves to forward the job's outcomes to downstreams outside its workflow.
-        needs_link = (
-            context.level >= levels.STEP_SUCCESSORS or is_single or job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME
-        )
+        needs_link = True
         retired.set_flag(context, packed_job, retirement_flags.REPLACED, successor if successor and needs_link else b"")
         if not retirement.is_recurring(job_row):
             retirement.stop_one_off(context, declared, packed_job, job_row)

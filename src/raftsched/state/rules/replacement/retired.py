@@ -5,7 +5,6 @@ store/jobs/retirement_flags.py defines the flag's values, and reads it.
 
 from collections.abc import Iterable
 
-from raftsched.model import levels
 from raftsched.model.errors import JobStateForbids
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys
@@ -20,11 +19,7 @@ def set_flag(context: ApplyContext, packed_job: bytes, value: bytes, successor: 
     """
     # Drop the link to a successor that has been deleted. A job points back to only one of its predecessors, so its
     # deletion leaves stale links in the others.
-    if (
-        successor
-        and context.level >= levels.STEP_SUCCESSORS
-        and job_table.get_definition(context.writer, successor) is None
-    ):
+    if successor and job_table.get_definition(context.writer, successor) is None:
         successor = b""
     context.writer.put(context.tables.extras, keys.extra(packed_job, keys.EXTRA_RETIREMENT), value + successor)
     schedule_records.forget(context.writer, packed_job)

@@ -16,7 +16,6 @@ A replaced job's *successor* is the job that has taken its name. A *root* is a j
 """
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
@@ -114,7 +113,7 @@ def suspend_if_busy(
         place = _awaited_key(executions[0][1]) if executions else declared_keys.awaited_job(packed_job)
         _suspend(context, operation, place)
         return True
-    if not has_older or context.level < levels.FULL_HISTORY_SEARCH:
+    if not has_older:
         return False
     operation.search_at = rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
     return _search_history(context, operation, packed_job, job_row)
@@ -225,8 +224,7 @@ def end_pass(context: ApplyContext, operation: command_pb2.WorkflowOperation, wo
 
 
 def _begin_pass(context: ApplyContext, operation: command_pb2.WorkflowOperation) -> None:
-    if context.level >= levels.FULL_HISTORY_SEARCH:
-        operation.searched_until, operation.newest_at_pass = operation.newest_at_pass, context.state.executions
+    operation.searched_until, operation.newest_at_pass = operation.newest_at_pass, context.state.executions
 
 
 def _awaited_key(execution_row: bytes) -> bytes:

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Any
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import errors, levels
+from raftsched.model import errors
 from raftsched.model.errors import RaftschedError
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, Result
@@ -63,7 +63,7 @@ def earlier_refusal(context: ApplyContext, key: bytes, fingerprint: bytes) -> Ra
 
 def record_taken_name(context: ApplyContext, key: bytes, fingerprint: bytes, error: RaftschedError) -> None:
     """Records the refusal of a create, if a late copy could otherwise bring back a job that is deleted meanwhile."""
-    if isinstance(error, errors.NameTaken) and context.level >= levels.RECORDED_ANSWERS:
+    if isinstance(error, errors.NameTaken):
         _record(context, _call_of_create(key, fingerprint), call_error(error), "")
 
 

@@ -11,7 +11,6 @@ import zlib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import JobsCreated, KeyConflict
 from raftsched.state.rules import timed_keys
@@ -55,8 +54,6 @@ class Known:
 
 def checksum_of(context: ApplyContext, payloads: Iterable[bytes]) -> bytes:
     """Returns a checksum of a request's payloads, or b"" at a level that stores none."""
-    if context.level < levels.TOMBSTONES:
-        return b""
     checksum = 0
     for payload in payloads:
         checksum = zlib.crc32(payload, checksum + len(payload) + 1)
@@ -111,7 +108,7 @@ def first_job(view: View, namespace: str, key: str) -> int | None:
 def put(context: ApplyContext, key: bytes, value: bytes, request_id: str) -> None:
     """Writes the row of an unused key, and indexes it by the current time for expiry."""
     context.writer.put(context.tables.idempotency, key, value)
-    tags = generated_ids.tags_of(request_id) if context.level >= levels.RELEASED_REQUEST_IDS else b""
+    tags = generated_ids.tags_of(request_id)
     (tag,) = generated_ids.note(context, [key], [tags]) if tags else (b"",)
     context.writer.put(context.tables.idempotency, keys.idempotency_time(context.now_ms, key), tag)
 

@@ -11,7 +11,6 @@ the next one, which gives the time that docs/retention.md promises.
 
 from typing import NamedTuple
 
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys
 from raftsched.store.executions.table import count_removed
@@ -89,13 +88,11 @@ def _is_draining(context: ApplyContext) -> bool:
 
 
 def _repacks(context: ApplyContext) -> bool:
-    return context.level >= levels.REPACKING and context.executions.repacker.has_work
+    return context.executions.repacker.has_work
 
 
 def _current_pass(context: ApplyContext) -> _Pass | None:
     """Returns the pass that is under way, or else a new one if executions have been deleted since the last began."""
-    if context.level < levels.TIMELY_COMPACTION:
-        return None
     latest = _Pass(*id_columns.unpack_ids(context.writer.get(context.tables.meta, META_PASS) or b""))
     if latest.visited < latest.last:
         return latest

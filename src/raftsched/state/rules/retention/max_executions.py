@@ -8,7 +8,6 @@ executions. Up to a quarter more than `max_executions` are therefore kept.
 
 import struct
 
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 
@@ -76,8 +75,7 @@ class CutoffFinder:
             return int(cutoff)
         if counted_for != keep:
             newest_seen = position = 0
-            if self._context.level >= levels.EXPIRY_INDEX:
-                cutoff = 0
+            cutoff = 0
         if not position:
             new = self._count_new(newest, newest_seen, keep // 4 - counted) if newest_seen else None
             if new is not None:

@@ -8,7 +8,6 @@ passed this test itself, but is still needed, for example as a dead letter.
 
 import numpy as np
 
-from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
@@ -101,8 +100,7 @@ class OrderedRemoval:
         order = arrays.stable_order(candidates.jobs)
         siblings = order[candidates.jobs[order].searchsorted(gone["job"])]
         self._gaps.write()
-        if context.level >= levels.TOMBSTONES:
-            self._leave_tombstones(gone, siblings)
+        self._leave_tombstones(gone, siblings)
         remove_executions(context, gone, sweeps=False)
         is_last = (candidates.newest[siblings] == gone.ids) & candidates.is_closed[siblings]
         self._remove_jobs(gone.where(is_last))

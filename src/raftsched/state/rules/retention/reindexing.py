@@ -10,7 +10,6 @@ from itertools import islice
 
 import lmdb
 
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
 from raftsched.store import keys, rows
@@ -21,8 +20,6 @@ from raftsched.store.records.expiry_rows import Check
 
 def begin(context: ApplyContext) -> None:
     """Starts the scan, or starts it again."""
-    if context.level < levels.EXPIRY_INDEX:
-        return
     writer, meta = context.writer, context.tables.meta
     for key in (meta_keys.META_RECLAIM, meta_keys.META_RECLAIM_ASIDE, meta_keys.META_RECLAIMED_UNTIL):
         writer.delete(meta, key)

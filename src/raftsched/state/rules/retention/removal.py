@@ -22,7 +22,7 @@ from raftsched.store.checksums.layout import ABOVE_ALL_KEYS
 from raftsched.store.cursors import ids_with_rows
 from raftsched.store.executions import families, shared_attempts
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.jobs import job_table, movable_payloads
+from raftsched.store.jobs import job_table, movable_payloads, retirement_flags
 from raftsched.store.jobs import names as job_names
 from raftsched.store.meta import meta_keys
 from raftsched.store.records import trace_rows
@@ -85,7 +85,7 @@ def remove_closed_jobs(
     later Reclaim finds that their job is gone.
     """
     packed_jobs = sorted(jobs)
-    retired.relink_around(context, [key for key in packed_jobs if context.may_forward_outcomes(jobs[key])])
+    retired.relink_around(context, [key for key in packed_jobs if retirement_flags.may_forward_outcomes(jobs[key])])
     declarations.on_jobs_removed(context, jobs, last_rows)
     if sweeps:
         context.catalog.marks.note_reference_dropped()

@@ -7,7 +7,6 @@ running executions.
 from collections.abc import Container
 from typing import NamedTuple
 
-from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
@@ -48,12 +47,10 @@ def find_cancellable(context: ApplyContext, packed_job: bytes, job_row: bytes) -
         return None
     in_flight, has_older = unfinished.in_flight(context, packed_job, job_row)
     # Only a search of the whole history can show that nothing is left.
-    may_have_older = has_older and context.level >= levels.FULL_HISTORY_SEARCH
+    may_have_older = has_older
     has_work = in_flight or may_have_older or predecessor_runs.has_stalled_queue(context, packed_job)
     is_over = job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_COMPLETED) and not has_work
-    if is_over and not (
-        context.level >= levels.BACKFILLS_END_WITH_JOB and running_backfills(context.writer, packed_job)
-    ):
+    if is_over and not (running_backfills(context.writer, packed_job)):
         return None
     return CancellableJob(packed_job, job_row, in_flight, has_older)
 
@@ -95,12 +92,11 @@ def set_cancelled(context: ApplyContext, packed_job: bytes, job_row: bytes) -> N
     if not job.last_execution and context.catalog.profile(job_row[rows.JOB_PROFILE]).has_key:
         places.leave(context, [packed_job])
     expiry.wake(context, number)
-    if newest == keys.NO_EXECUTION and context.level >= levels.EXPIRY_INDEX:
+    if newest == keys.NO_EXECUTION:
         expiry.check_job_at_age(context, packed_job, job_row, context.now_ms)
     elif newest == keys.NO_EXECUTION:
         context.writer.put(context.tables.deadlines, keys.deadline(keys.CANCELLED, context.now_ms, number), b"")
-    if context.level >= levels.BACKFILLS_END_WITH_JOB:
-        backfills.cancel_running(context, packed_job)
+    backfills.cancel_running(context, packed_job)
     work_queue.cancelled(context, packed_job, job_row[rows.JOB_LAST_EXECUTION])
     operation_queue.wake_retirement(context, packed_job)
 
@@ -108,8 +104,7 @@ def set_cancelled(context: ApplyContext, packed_job: bytes, job_row: bytes) -> N
 def cancel_older(context: ApplyContext, packed_job: bytes) -> None:
     """Leaves the executions that the cancel's bounded search did not reach to later commands (cancelled_backlog.py)."""
     cancel_when_leased(context, packed_job)
-    if context.level >= levels.FULL_HISTORY_SEARCH:
-        set_timer(context, keys.unpack_id(packed_job))
+    set_timer(context, keys.unpack_id(packed_job))
 
 
 def set_timer(context: ApplyContext, job: int, position: bytes = b"", delay_ms: int = 0) -> None:
@@ -140,7 +135,7 @@ def flagged_range(context: ApplyContext, packed_job: bytes) -> tuple[bytes, byte
 
 def may_be_flagged(context: ApplyContext, taken: ExecutionBatch) -> bool:
     """Whether a lease must look for the flag of `cancel_when_leased` among these executions' jobs."""
-    return context.level < levels.NAMED_SCHEDULES or not context.cancelling.isdisjoint(taken.packed_jobs())
+    return not context.cancelling.isdisjoint(taken.packed_jobs())
 
 
 def is_cancelled(context: ApplyContext, packed_job: bytes) -> bool:
@@ -223,10 +218,7 @@ def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.
         return
     jitter_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).jitter_of(number)
     if is_awaiting_ticks:
-        if context.level >= levels.SKIPS_WHILE_AWAITING_TICKS:
-            skipped.record_between(
-                context, packed_job, job_row, reason, job.scheduled_for_ms, context.now_ms - jitter_ms
-            )
+        skipped.record_between(context, packed_job, job_row, reason, job.scheduled_for_ms, context.now_ms - jitter_ms)
         return
     if job.scheduled_for_ms + jitter_ms > context.now_ms:
         return

@@ -5,7 +5,6 @@ predecessors: the jobs that it has replaced under the same name. commands/pause.
 """
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField, JobStateForbids
 from raftsched.model.limits import PAUSE_NOTE_MAX_LENGTH
 from raftsched.state.context import ApplyContext
@@ -58,7 +57,7 @@ def is_pausable(context: ApplyContext, job_row: bytes) -> bool:
     An UPSTREAM_FAILED job may, because replaying its upstream can unblock it. Levels 1 and 2 ignore that.
     """
     state = job_row[rows.JOB_STATE]
-    return state in _PAUSABLE or (state == rows.JOB_UPSTREAM_FAILED and context.level >= levels.PAUSES_OF_IDLE_JOBS)
+    return state in _PAUSABLE or (state == rows.JOB_UPSTREAM_FAILED)
 
 
 def has_queued_occurrences(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:

@@ -3,7 +3,6 @@
 The ticks that are already due either fire or are recorded as skipped, so that none is lost without a trace.
 """
 
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.firing import fire_singly
@@ -64,7 +63,7 @@ def skip_due_ticks(context: ApplyContext, packed_job: bytes, job_row: bytes, rea
     ):
         if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
             _record_passed(context, packed_job, job_row, reason, context.now_ms)
-    elif is_awaiting_ticks and context.level >= levels.SKIPS_WHILE_AWAITING_TICKS:
+    elif is_awaiting_ticks:
         processed_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
         skipped.record_between(context, packed_job, job_row, reason, processed_ms, context.now_ms)
 

@@ -19,17 +19,17 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.store import arrays, id_columns, keys
 from raftsched.store.arrays import Ints
 from raftsched.store.cursors import seek_back
-from raftsched.store.earlier import columns, groups
-from raftsched.store.earlier.columns import CHUNK_BITS, Segment
-from raftsched.store.earlier.groups import Group, RowGroup
-from raftsched.store.earlier.id_runs import adjoining, stretches
-from raftsched.store.earlier.index_buffer import GroupIndexBuffer
 from raftsched.store.environment import Reads
 from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.files import large_values
 from raftsched.store.id_ranges import ranges_in
 from raftsched.store.rows import EXECUTION_STATUS
+from raftsched.store.unmigrated import columns, groups
+from raftsched.store.unmigrated.columns import CHUNK_BITS, Segment
+from raftsched.store.unmigrated.groups import Group, RowGroup
+from raftsched.store.unmigrated.id_runs import adjoining, stretches
+from raftsched.store.unmigrated.index_buffer import GroupIndexBuffer
 from raftsched.store.writer import Writer
 
 # A shorter run of consecutive executions in one state is stored as rows.

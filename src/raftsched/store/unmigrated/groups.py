@@ -11,11 +11,11 @@ from collections.abc import Iterable, Sequence
 from operator import itemgetter
 
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.earlier import columns
-from raftsched.store.earlier.columns import HEAD_BYTES, TIMES_BYTES, Segment
-from raftsched.store.earlier.id_runs import adjoining, column_of
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.id_columns import picked, places_by
+from raftsched.store.unmigrated import columns
+from raftsched.store.unmigrated.columns import HEAD_BYTES, TIMES_BYTES, Segment
+from raftsched.store.unmigrated.id_runs import adjoining, column_of
 
 # An offset within a head.
 _CAUSE = 8

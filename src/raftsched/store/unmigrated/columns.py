@@ -22,9 +22,9 @@ from dataclasses import dataclass
 
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.earlier.id_runs import column_of
 from raftsched.store.executions.similar_texts import Texts
 from raftsched.store.id_ranges import ranges_in
+from raftsched.store.unmigrated.id_runs import column_of
 
 # A chunk consists of the executions whose ids differ only in this many low bits.
 CHUNK_BITS = 6

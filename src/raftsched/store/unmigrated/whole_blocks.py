@@ -4,11 +4,11 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise, repeat
 
 from raftsched.store import arrays
-from raftsched.store.earlier.migration import MigratingExecutions
 from raftsched.store.executions import blocks
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.block_table import BLOCK_COST, BlockWriter
 from raftsched.store.executions.blocks import ExecutionBlock
+from raftsched.store.unmigrated.migration import MigratingExecutions
 
 # A block ends with the execution that takes its tails and results past this size.
 _ENOUGH_BYTES = 64 << 10

@@ -8,8 +8,6 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from raftsched.model.transitions import ExecutionState
-from raftsched.store.earlier.columns import Segment
-from raftsched.store.earlier.groups import Group
 from raftsched.store.executions.index import (
     INDEX_STATES,
     RESOLVED,
@@ -18,6 +16,8 @@ from raftsched.store.executions.index import (
     is_resolved,
     write_sections,
 )
+from raftsched.store.unmigrated.columns import Segment
+from raftsched.store.unmigrated.groups import Group
 from raftsched.store.writer import Writer
 
 _SECTION = 1 << SECTION_BITS

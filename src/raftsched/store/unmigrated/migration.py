@@ -7,9 +7,9 @@ from collections.abc import Sequence
 
 from raftsched.store import arrays, keys
 from raftsched.store.arrays import Ints
-from raftsched.store.earlier.executions import GroupWriter
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.writing import Events, Executions
+from raftsched.store.unmigrated.executions import GroupWriter
 from raftsched.store.writer import Writer
 
 

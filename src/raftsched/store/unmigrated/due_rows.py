@@ -24,9 +24,9 @@ from raftsched.store.arrays import Ints
 from raftsched.store.cursors import rows_beyond
 from raftsched.store.due import reading
 from raftsched.store.due.writing import DueIndex
-from raftsched.store.earlier import columns
-from raftsched.store.earlier.groups import Group, RowGroup
 from raftsched.store.id_ranges import consecutive_keys
+from raftsched.store.unmigrated import columns
+from raftsched.store.unmigrated.groups import Group, RowGroup
 from raftsched.store.writer import Writer
 
 # The number of rows that are first read from each shard when shards are merged, and the factor by which later reads are

@@ -1,1 +1,0 @@
-"""Proposes commands in the forms that earlier cluster levels understand: `rounds` and `reports`."""
