@@ -1,6 +1,5 @@
 """Rounds on a real state machine, with a manual clock and a log that the test applies."""
 
-from raftsched.dispatch.earlier.rounds import use_level
 from raftsched.dispatch.fire_loop import let_create_fire
 from raftsched.dispatch.ports import Proposal
 from raftsched.dispatch.rounds import LONGEST_WAIT_S, Rounds
@@ -20,7 +19,6 @@ class Setup:
             session_ttl_ms=10_000,
             are_outcomes_awaited=lambda: True,
         )
-        use_level(self.rounds, node.machine.level)
         self.granted: list[Leased] = []
 
     def connect(self, workers: int, credit: int, *, uses_exchanges: bool = True) -> None:
