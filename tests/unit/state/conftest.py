@@ -8,7 +8,6 @@ import pytest
 
 from raftsched.model import levels
 from raftsched.state.commands import fire
-from raftsched.state.earlier.fire_batch import Batch
 from raftsched.state.memory import profiles
 from raftsched.state.rules.firing import fire_singly
 from tests.unit.state.support.machines import Node
@@ -18,7 +17,7 @@ pytest.register_assert_rewrite("tests.unit.state.support.any_order", "tests.unit
 
 @pytest.fixture
 def node_level() -> int:
-    """The level of `node`. A test of an earlier level overrides this fixture."""
+    """The level of `node`. A test of the lowest level overrides this fixture."""
     return levels.HIGHEST
 
 
@@ -42,5 +41,3 @@ def firing_path(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch)
         monkeypatch.setattr(fire_singly, "needs_decision", lambda *_arguments: True)
         # A job that still reached a batch would fail the test.
         monkeypatch.delattr(fire, "ExecutionBatch")
-        monkeypatch.delattr(Batch, "add")
-        monkeypatch.delattr(Batch, "add_one_offs")

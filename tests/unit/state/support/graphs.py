@@ -4,7 +4,6 @@ import random
 from collections.abc import Mapping, Sequence
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.dag import Rule
 from raftsched.state.results import JobsCreated
 from raftsched.store import id_columns, keys, rows
@@ -17,12 +16,12 @@ ALL_SUCCESS, ALL_DONE, ANY_SUCCESS, NONE_FAILED, ANY_FAILED = Rule
 
 
 def random_rules(
-    rng: random.Random, upstreams: Sequence[Sequence[int]], level: int = levels.HIGHEST
+    rng: random.Random, upstreams: Sequence[Sequence[int]]
 ) -> dict[int, Rule]:
     """Draws a rule for each job that has upstreams. Only a job without downstreams may be an error step."""
     inner = {position for positions in upstreams for position in positions}
     return {
-        at: rng.choice([rule for rule in Rule if rule != ANY_FAILED or (at not in inner and level >= levels.LEVEL_4)])
+        at: rng.choice([rule for rule in Rule if rule != ANY_FAILED or at not in inner])
         for at, positions in enumerate(upstreams)
         if positions
     }

@@ -26,6 +26,6 @@ def check_queue_stats(machine: Machine) -> None:
     for name in {*ready, *running, *workers}:
         stats = queues.stats(name, machine.now_ms)
         assert (stats.ready, stats.running, stats.workers) == (ready[name], running[name], workers[name]), name
-        # Ready ranges written at level 1 have no time, and after a clock rewind the first range need not be the oldest.
+        # Converted ready blocks may have no time, and after a clock rewind the first one need not be the oldest.
         if (oldest_ms := min(times_ms[name], default=0)) and not machine.rewind.epoch:
             assert queues.ready_since_ms[name] == oldest_ms // 1000 * 1000, name

@@ -8,7 +8,7 @@ import pytest
 
 from raftsched.store.environment import Store
 
-# Level 4 keeps arrays in rows, so a value counts once more for each of its pages.
+# Rows hold arrays, so a value counts once more for each of its pages.
 _PAGE_BYTES = 4_096
 
 

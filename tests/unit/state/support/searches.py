@@ -37,8 +37,7 @@ def change_ms(row: rows.ExecutionRow) -> int:
 
 
 def check_index(view: View) -> None:
-    """Asserts that the index has the state and time of each execution that it covers, and nothing else."""
-    unindexed = execution_index.unindexed_until(view)
+    """Asserts that the index has the state and time of each execution, and nothing else."""
     indexed, spans = set(), set()
     view.catch_up()
     for key, value in view.cursor(view.tables.execution_index):
@@ -53,11 +52,10 @@ def check_index(view: View) -> None:
         execution, row = keys.unpack_id(key), rows.ExecutionRow.unpack(value)
         if row.status != execution_pb2.EXECUTION_STATE_SUCCEEDED or len(value) > rows.EXECUTION_BYTES:
             entry = execution, execution_index.RESOLVED if row.replayed_as else row.status
-            assert entry in indexed or execution <= unindexed, f"the index lacks {entry}"
+            assert entry in indexed, f"the index lacks {entry}"
             indexed.discard(entry)
         for bits in execution_index.BOUNDS_BITS:
             spans.discard((bits, execution >> bits))
-            if execution > unindexed:
-                earliest_ms, latest_ms = execution_index.time_bounds_ms(view, bits, execution) or (1, 0)
-                assert earliest_ms <= change_ms(row) <= latest_ms, f"execution {execution} is outside its span"
+            earliest_ms, latest_ms = execution_index.time_bounds_ms(view, bits, execution) or (1, 0)
+            assert earliest_ms <= change_ms(row) <= latest_ms, f"execution {execution} is outside its span"
     assert not indexed | spans, f"the index has too much: {indexed | spans}"

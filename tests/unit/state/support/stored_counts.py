@@ -7,14 +7,12 @@ from raftsched.state.memory.profiles import read_profile
 from raftsched.state.queries import stored_counts
 from raftsched.store import keys, rows
 from raftsched.store.jobs import job_table
-from raftsched.store.records.stored_count_rows import DEAD_COUNT, JOBS_LEFT, PAUSED_COUNT, WATCH_LABEL, WATCH_VALUE
+from raftsched.store.records.stored_count_rows import DEAD_COUNT, PAUSED_COUNT, WATCH_LABEL, WATCH_VALUE
 
 
 def check_stored_counts(machine: Machine) -> None:
     view = machine.view()
     tables = view.tables
-    if machine.level == 1 or view.cursor(tables.stored_counts).set_range(JOBS_LEFT):
-        return
     jobs = {keys.unpack_id(key): rows.JobRow.unpack(row) for key, row in job_table.scan(view)}
     assert stored_counts.by_namespace(view, PAUSED_COUNT) == Counter(
         read_profile(view, keys.pack_small_id(job.profile)).message.namespace
