@@ -10,7 +10,6 @@ from raftsched.api.apply.plans import PlanContext
 from raftsched.api.apply.resources import plan_all
 from raftsched.internal.v1 import alerting_pb2, command_pb2, grants_pb2
 from raftsched.internal.v1.task_versions_pb2 import DeclareTasks, ReportSchedules
-from raftsched.model import levels
 from raftsched.model.alerts import IMMEDIATE_KINDS
 from raftsched.model.errors import JobStateForbids
 from raftsched.model.grants import is_cluster_admin, token_hash
@@ -104,12 +103,10 @@ class AnyCommand(AnyOrder):
             job.upstreams = id_columns.pack_ids(sorted(upstreams))
         self.node.do(command)
 
-    @precondition(lambda self: self.node.machine.level > 1)
     @rule(jobs=st.lists(st.integers(0, 12), max_size=3))
     def suppress_jobs(self, jobs: list[int]) -> None:
         self.node.want(Done, command_pb2.SuppressJobs(jobs=jobs))
 
-    @precondition(lambda self: self.node.machine.level > 2)
     @rule(
         batch=st.integers(1, 3),
         steps_ago=st.sampled_from([-1, 0, 1, 200]),
@@ -120,11 +117,9 @@ class AnyCommand(AnyOrder):
         bucket_ms = history_rows.bucket_of(self.node.now_ms) - steps_ago * history_rows.BUCKET_MS
         figures = [history_rows.Figures(waits=2, wait_sum_ms=30, longest_wait_ms=20).pack()]
         command = command_pb2.RecordTimings(batch=batch, bucket_ms=bucket_ms, queues=[queue], figures=figures)
-        if self.node.machine.level >= levels.HANDLER_HISTORY:
-            command.by_handler.add(namespace="default", handler=queue, base_ms=bucket_ms, cells=cells)
+        command.by_handler.add(namespace="default", handler=queue, base_ms=bucket_ms, cells=cells)
         self.node.want(Done, command)
 
-    @precondition(lambda self: self.node.machine.level > 2)
     @rule(
         name=st.sampled_from("ab"),
         token=st.sampled_from(["", "x", "y", "z"]),
@@ -138,21 +133,18 @@ class AnyCommand(AnyOrder):
         """Puts a grant, or revokes it if `token` is empty. Then sets the mode."""
         machine = self.node.machine
         grant = access_pb2.Grant(name=name, kind=access_pb2.GRANT_KIND_TOKEN, role=role)
-        put = grants_pb2.PutGrant(grant=grant, token_sha256=token_hash(name + token))
-        if machine.level > 3:
-            put.MergeFrom(grants_pb2.PutGrant(**options))
+        put = grants_pb2.PutGrant(grant=grant, token_sha256=token_hash(name + token), **options)
         had_admin = machine.access.mode != access_pb2.ACCESS_MODE_ENFORCE or self._has_admin()
         if isinstance(self.node.do(put if token else grants_pb2.RevokeGrant(name=name)), Done):
             assert (name in machine.access.by_name) == bool(token)
-            assert not token or role != access_pb2.ROLE_APPLICATION or machine.level > 4
         self.node.do(grants_pb2.SetAccessMode(mode=mode))
-        if machine.level > 3 and had_admin and machine.access.mode == access_pb2.ACCESS_MODE_ENFORCE:
+        if had_admin and machine.access.mode == access_pb2.ACCESS_MODE_ENFORCE:
             assert self._has_admin()
 
     def _has_admin(self) -> bool:
         return any(is_cluster_admin(one.grant) for one in self.node.machine.access.by_name.values())
 
-    @precondition(lambda self: self.node.machine.level > 2 and len(self.node.machine.sessions) < 4)
+    @precondition(lambda self: len(self.node.machine.sessions) < 4)
     @rule(namespace=st.sampled_from(["default", "shop"]), options=POLICIES)
     def work_in_namespace(self, namespace: str, options: dict[str, object]) -> None:
         self.node.create(20, due_ms=self.node.now_ms, namespace="shop", **as_profile(options))
@@ -161,7 +153,7 @@ class AnyCommand(AnyOrder):
         profiles = [self.node.machine.profile(self.node.execution(one).profile) for one in leased.executions]
         assert {one.namespace for one in profiles} <= {namespace}
 
-    @precondition(lambda self: self.node.machine.level > 3 and self.node.machine.sessions)
+    @precondition(lambda self: self.node.machine.sessions)
     @rule(namespace=st.sampled_from(["default", "shop"]))
     def restrict_session(self, namespace: str) -> None:
         session = min(self.node.machine.sessions)
@@ -170,18 +162,15 @@ class AnyCommand(AnyOrder):
         after = self.node.machine.handlers_of(session)
         assert (after.names, after.namespace) == (before.names, before.namespace or namespace)
 
-    @precondition(lambda self: self.node.machine.level > 4)
     @rule(session=st.integers(0, 4), queues=st.lists(st.sampled_from([*QUEUES, "other"]), min_size=1, max_size=3))
     def set_session_queues(self, session: int, queues: list[str]) -> None:
         self.node.want(Done, command_pb2.SetSessionQueues(session=session, queues=queues))
 
-    @precondition(lambda self: self.node.machine.level > 5)
     @rule(session=st.integers(0, 4), slots=st.sampled_from([0, 1, 3, 500, 2**32 - 1]), is_lower_bound=st.booleans())
     def set_slots(self, session: int, slots: int, is_lower_bound: bool) -> None:
         sized = command_pb2.SessionSlots(session=session, slots=slots, is_lower_bound=is_lower_bound)
         self.node.want(Done, command_pb2.SetSlots(sessions=[sized]))
 
-    @precondition(lambda self: self.node.machine.level > 4)
     @rule(namespace=st.sampled_from(["default", "shop"]), task=st.sampled_from("abc"), session=st.integers(0, 4))
     def declare_tasks(self, namespace: str, task: str, session: int) -> None:
         self.node.want(Done, DeclareTasks(namespace=namespace, session=session, version={"tasks": [task]}))
@@ -190,19 +179,16 @@ class AnyCommand(AnyOrder):
         counted = [use.digest for use in task_versions.of_namespace(view, namespace).uses for _ in range(use.sessions)]
         assert sorted(counted) == sorted(filter(None, declared))
 
-    @precondition(lambda self: self.node.machine.level > 4)
     @rule(namespace=st.sampled_from(["", "shop"]), names=st.text("ab", max_size=2), session=st.integers(0, 4))
     def report_schedules(self, namespace: str, names: str, session: int) -> None:
         report = {"schedules": [{"name": name} for name in names]}
         self.node.want(Done, ReportSchedules(session=session, session_namespace=namespace, report=report))
         assert {one for one, _ in task_versions.reports(self.node.machine.view())} <= {*self.node.machine.sessions}
 
-    @precondition(lambda self: self.node.machine.level > 3)
     @rule(options=POLICIES)
     def intern_profiles(self, options: dict[str, object]) -> None:
         self.node.want(Done, command_pb2.InternProfiles(profiles=create_command(**as_profile(options)).profiles))
 
-    @precondition(lambda self: self.node.machine.level > 3)
     @rule(options=POLICIES, texts=st.text("xy", max_size=3), if_waiting=st.integers(1, 2), if_running=st.integers(1, 3))
     def send_or_cancel_by_key(self, options: dict[str, Any], texts: str, if_waiting: int, if_running: int) -> None:
         send = send_command(
@@ -224,7 +210,6 @@ class AnyCommand(AnyOrder):
             if plan.writes:
                 self.node.do(plan.change)
 
-    @precondition(lambda self: self.node.machine.level >= levels.NAMED_SCHEDULES)
     @rule(seed=st.integers(0, 10_000))
     def change_schedules(self, seed: int) -> None:
         rng, now_s = random.Random(seed), self.node.now_ms // 1000
@@ -407,7 +392,7 @@ class AnyCommand(AnyOrder):
         both = command_pb2.ChangeKeys(completions=[complete], claims=[claim])
         self.node.batch(*data.draw(st.sampled_from([[claim], [claim, complete], [both]])))
 
-    @precondition(lambda self: self.node.machine.level > 5 and self.blocks)
+    @precondition(lambda self: self.blocks)
     @rule(key=st.sampled_from(["", "x", "y"]), cancels=st.booleans(), data=st.data())
     def claim_starts(self, key: str, cancels: bool, data: st.DataObject) -> None:
         block, earlier = (data.draw(st.sampled_from(self.blocks)) for _ in range(2))
@@ -429,7 +414,6 @@ class AnyCommand(AnyOrder):
         read = command_pb2.ClaimKey(namespace="default", key=key, read_only=True)
         self.node.batch(*([command_pb2.ChangeKeys(completions=[put], claims=[read])] if is_batch else [put, read]))
 
-    @precondition(lambda self: self.node.machine.level >= levels.KEY_VALUES)
     @rule(seed=st.integers(0, 1_000))
     def write_keys(self, seed: int) -> None:
         rng = random.Random(seed)

@@ -7,7 +7,6 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.transitions import EXECUTION_TRANSITIONS, ExecutionState
 from raftsched.state.results import Acknowledged, CancelNeedsWorker, JobCancelled, Leased, Rejected
 from raftsched.store import id_columns, keys, rows
@@ -139,7 +138,6 @@ class AnyOrder(RuleBasedStateMachine):
         if leased.executions:
             self.blocks = [*self.blocks[-5:], leased]
 
-    @precondition(lambda self: self.node.machine.level >= levels.LEVEL_5)
     @rule(data=st.data(), shares=st.lists(SHARES, min_size=2, max_size=5), bytes_limit=st.sampled_from([0, 200]))
     def lease_many(self, data: st.DataObject, shares: list[command_pb2.LeaseShare], bytes_limit: int) -> None:
         """Fires and leases. A session may have several shares, and may have ended."""
@@ -157,7 +155,7 @@ class AnyOrder(RuleBasedStateMachine):
             assert all(block.token < leased.token for block in self.blocks)
             self.blocks = [*self.blocks[-5:], leased]
 
-    @precondition(lambda self: self.blocks and self.node.machine.level >= levels.LEVEL_5)
+    @precondition(lambda self: self.blocks)
     @rule(data=st.data())
     def start_many(self, data: st.DataObject) -> None:
         """Starts parts of several blocks, each at its own time."""
@@ -220,7 +218,7 @@ class AnyOrder(RuleBasedStateMachine):
     @rule(limit=st.sampled_from([1, 200]), grace_ms=st.sampled_from([0, 0, 2_000, 60_000]))
     def tick(self, limit: int, grace_ms: int) -> None:
         machine = self.node.machine
-        until_ms = self.node.now_ms - (grace_ms if machine.level >= levels.LEVEL_5 else 0)
+        until_ms = self.node.now_ms - grace_ms
         alive = {session for session, row in machine.sessions.items() if row.expiry_ms > until_ms}
         self.node.do(command_pb2.Tick(limit=limit, grace_ms=grace_ms))
         assert alive <= machine.sessions.keys()

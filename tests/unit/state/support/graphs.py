@@ -15,9 +15,7 @@ from tests.unit.state.support.machines import MINUTE_MS, SUCCEEDED, Node, profil
 ALL_SUCCESS, ALL_DONE, ANY_SUCCESS, NONE_FAILED, ANY_FAILED = Rule
 
 
-def random_rules(
-    rng: random.Random, upstreams: Sequence[Sequence[int]]
-) -> dict[int, Rule]:
+def random_rules(rng: random.Random, upstreams: Sequence[Sequence[int]]) -> dict[int, Rule]:
     """Draws a rule for each job that has upstreams. Only a job without downstreams may be an error step."""
     inner = {position for positions in upstreams for position in positions}
     return {

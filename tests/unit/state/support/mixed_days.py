@@ -59,7 +59,7 @@ class MixedDay:
 
     def __init__(self, directory: Path, seed: int) -> None:
         self.random = random.Random(seed)
-        level = self.pick(levels.LEVEL_1, levels.LEVEL_2, levels.HIGHEST)
+        level = self.pick(levels.LOWEST, levels.HIGHEST)
         self.node = Node(directory / "node", level=level)
         self.twin = Node(directory / "twin", node_id=9, level=level)
         self.blocks: list[Leased] = []
@@ -74,7 +74,7 @@ class MixedDay:
         usual = (self.create, self.change, self.update, self.open, self.crash, self.renew, self.sweep, self.extend)
         frequent = (self.wait, self.fire, self.tick, self.lease, self.report)
         actions: list[Callable[[], None]] = [self.rise, self.jump, self.replace_ticks, *rare, *usual * 2, *frequent * 5]
-        actions += [self.send] * 5 if self.node.machine.level >= levels.LEVEL_4 else []
+        actions += [self.send] * 5
         # Each run weights the actions differently.
         weights = [self.pick(0, 1, 1, 3) for _ in actions]
         self.create()
@@ -100,9 +100,9 @@ class MixedDay:
 
     def settings(self) -> dict[str, Any]:
         chosen = as_profile({name: self.pick(*choices) for name, choices in POLICIES.items()})
-        if self.node.machine.level >= levels.AT_MOST_ONCE and (grace_ms := self.pick(0, 0, 4_000, 100_000)):
+        if grace_ms := self.pick(0, 0, 4_000, 100_000):
             chosen |= {"at_most_once": True, "at_most_once_grace_ms": grace_ms}
-        if self.node.machine.level >= levels.FIFO_JOBS and self.pick(False, True):
+        if self.pick(False, True):
             chosen |= {"fifo": True}
         return chosen
 
@@ -288,22 +288,20 @@ class MixedDay:
         self.node.reclaim(self.pick(3, 1_000), age_ms=self.pick(30_000, 900_000), executions=self.pick(0, 1))
 
     def rise(self) -> None:
-        self.node.do(command_pb2.SetLevel(level=levels.LEVEL_2, release="0.2.0"))
+        self.node.do(command_pb2.SetLevel(level=levels.HIGHEST, release=levels.RELEASE_OF_LEVEL[levels.HIGHEST]))
 
     def rewind(self, by_ms: int = 0) -> None:
-        if self.node.machine.level >= levels.LEVEL_2:
-            # A tick may run again if its execution was removed before the rewind.
-            self.fired.clear()
-            self.note_ticks()
-            self.node.rewind(by_ms or self.pick(10_000, 100_000, 600_000))
+        # A tick may run again if its execution was removed before the rewind.
+        self.fired.clear()
+        self.note_ticks()
+        self.node.rewind(by_ms or self.pick(10_000, 100_000, 600_000))
 
     def jump(self) -> None:
         """Moves the clock days ahead and back again, so that tick tables get gaps and lose their old ticks."""
-        if self.node.machine.level >= levels.LEVEL_2:
-            self.node.advance(3 * DAY_MS)
-            for action in self.random.choices((self.extend, self.fire, self.tick, self.change, self.create), k=6):
-                action()
-            self.rewind(3 * DAY_MS)
+        self.node.advance(3 * DAY_MS)
+        for action in self.random.choices((self.extend, self.fire, self.tick, self.change, self.create), k=6):
+            action()
+        self.rewind(3 * DAY_MS)
 
     # --- checks ---
 

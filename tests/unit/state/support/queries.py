@@ -7,10 +7,10 @@ from pathlib import Path
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.transitions import ExecutionState
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.unmigrated.executions import GroupWriter
 from raftsched.store.environment import Store
 from raftsched.store.jobs import profile_rows
 from raftsched.store.meta import meta_keys, meta_rows
+from raftsched.store.unmigrated.executions import GroupWriter
 from raftsched.store.writer import Writer
 
 CREATED_MS = 1_700_000_000_000

@@ -49,7 +49,7 @@ def history(node: Node, seed: int) -> list[object]:
         graphs.create(
             upstreams,
             # Any job of the first graph may get a downstream later.
-            rules=random_rules(chance, upstreams if number else [*upstreams, range(5)], node.machine.level),
+            rules=random_rules(chance, upstreams if number else [*upstreams, range(5)]),
             outside={4: [chance.randint(1, 5)]} if number > 9 else None,
             every_ms=chance.choice((0, MINUTE_MS)),
             overlap=chance.choice(OVERLAPS),

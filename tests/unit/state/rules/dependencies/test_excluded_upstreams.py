@@ -20,7 +20,7 @@ from tests.unit.state.support.series import ALLOW, pause, resume
 def test_no_instance_waits_once_all_roots_have_run_or_skipped(node: Node, seed: int) -> None:
     rng, world = random.Random(seed), Graph(node)
     upstreams = [[] if at < 3 else rng.sample(range(at), rng.randrange(1, 4)) for at in range(10)]
-    rules = random_rules(rng, upstreams, node.machine.level)
+    rules = random_rules(rng, upstreams)
     jobs = world.create(upstreams, rules=rules, every_ms=MINUTE_MS, names=[f"n{at}" for at in range(10)])
     for _ in range(12):
         rng.choice((pause, resume))(world, rng.choice(jobs[:3]))

@@ -54,7 +54,7 @@ class Trial:
             upstreams = [[], [], [1], [0, 2]]
             self.graph.create(
                 upstreams,
-                rules=random_rules(rng, upstreams, node.machine.level),
+                rules=random_rules(rng, upstreams),
                 every_ms=rng.choice((0, 0, MINUTE_MS)),
             )
         elif kind in (2, 3):
