@@ -261,7 +261,7 @@ class Guard:
         The HTTP port sets `demands_role` on its contexts if it has tokens of its own, or if it would otherwise be a way
         around the client certificates that the gRPC port requires.
         """
-        is_strict = self.enforces or self._initial_grants.postponed or getattr(context, "demands_role", False)
+        is_strict = self.enforces or getattr(context, "demands_role", False)
         return ACCESS_MODE_ENFORCE if is_strict else self._core.machine.access.mode
 
     # --- unary calls ---

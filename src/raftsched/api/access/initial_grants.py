@@ -6,8 +6,6 @@ cluster's life, so a restart never brings back a revoked token:
 * The last command sets the access mode. The mode's row is never deleted, and a node that finds it submits nothing.
 * Each command has the same request id on every node. A slow node that has not seen the row yet therefore only repeats
   requests, which the state machine ignores.
-
-If a grant's role needs a higher level than the cluster has, that grant and the last command wait for the level.
 """
 
 import asyncio
@@ -20,7 +18,6 @@ from raftsched.api.calls.request_ids import once
 from raftsched.api.core_gate import MAX_WAIT_S, remaining_s
 from raftsched.api.ports import Core
 from raftsched.internal.v1 import command_pb2, grants_pb2
-from raftsched.model import grants
 from raftsched.model.errors import NodeNotReady, RaftschedError
 from raftsched.state.results import Rejected
 from raftsched.store.meta import meta_keys
@@ -38,9 +35,6 @@ class InitialGrants:
     def __init__(self, core: Core, puts: Sequence[grants_pb2.PutGrant]) -> None:
         self._core = core
         self._grants = puts
-        # While a grant waits for a higher level, a sentence that says so. The node then enforces roles by itself,
-        # because the cluster has no access mode yet.
-        self.postponed = ""
         # Runs until the cluster has an access mode. None if this node has no initial grants.
         self._task: asyncio.Task[None] | None = None
 
@@ -57,68 +51,44 @@ class InitialGrants:
 
         Raises NodeNotReady, which clients retry, at the call's deadline.
         """
-        if self.postponed:
-            raise NodeNotReady(self.postponed)
         if self._task is not None and not self._task.done():
             await asyncio.wait([self._task], timeout=remaining_s(context))
             if not self._task.done():
                 raise NodeNotReady("The cluster has not created its initial tokens yet; are all its nodes running?")
 
     async def _create(self) -> None:
-        done_level = 0
         while not self._has_access_mode():
             try:
-                if level > done_level:
-                    await self._submit_all(level)
-                    if not self.postponed:
-                        return
-                    done_level = level
+                await self._submit_all()
+                return
             except (RaftschedError, TimeoutError) as error:
                 logger.debug("the initial tokens must wait for a quorum: %r", error)
             await asyncio.sleep(_RETRY_INTERVAL_S)
-        if self.postponed and (names := self._too_new(self._core.machine.level)):
-            logger.error("auth.initial_tokens_file: the access mode was set by hand, so create %s by hand too", names)
-        self.postponed = ""
 
-    def _too_new(self, level: int) -> str:
-        """Returns the names of the grants whose roles do not exist at this level."""
-        return ", ".join(one.grant.name for one in self._grants if grants.ROLES[one.grant.role].level > level)
-
-    async def _submit_all(self, level: int) -> None:
+    async def _submit_all(self) -> None:
         # A node with an empty disk may still be replaying the log of a cluster that was set up long ago.
         async with asyncio.timeout(MAX_WAIT_S):
             await self._core.committed(await self._core.read_barrier())
         if self._has_access_mode():
-            self.postponed = ""
             return
-        for what, command in _commands(self._grants, level):
+        for what, command in _commands(self._grants):
             attach_audit(command, _CALLER, self._core.store)
             if isinstance(result := await self._core.submit(command), Rejected):
                 logger.warning("auth.initial_tokens_file: cannot %s: %s", what, result.error)
-        self.postponed = ""
-        if names := self._too_new(level):
-            self.postponed = (
-                f"The initial token {names} does not exist yet, because level {level} lacks its role. Upgrade every"
-                " node, and remove [upgrade] hold = true."
-            )
-            logger.error("auth.initial_tokens_file: %s", self.postponed)
 
     def _has_access_mode(self) -> bool:
         with self._core.store.read(allow_placeholder=True) as view:
             return view.get(view.tables.meta, meta_keys.META_ACCESS_MODE) is not None
 
 
-def _commands(puts: Sequence[grants_pb2.PutGrant], level: int) -> Iterator[tuple[str, command_pb2.Command]]:
-    """Yields each command that is due at this level, with a description of its purpose."""
-    possible = [put for put in puts if grants.ROLES[put.grant.role].level <= level]
-    for put in possible:
+def _commands(puts: Sequence[grants_pb2.PutGrant]) -> Iterator[tuple[str, command_pb2.Command]]:
+    """Yields each command, with a description of its purpose."""
+    for put in puts:
         name = put.grant.name
         create = access_pb2.CreateGrantRequest(
             grant=put.grant, token_sha256=put.token_sha256.hex(), request_id="initial"
         )
         yield f"create the token {name}", command_pb2.Command(put_grant=put, once=once(create, "access", name))
-    if len(possible) < len(puts):
-        return
     enforce = access_pb2.SetAccessModeRequest(mode=access_pb2.ACCESS_MODE_ENFORCE, request_id="initial")
     change = grants_pb2.SetAccessMode(mode=enforce.mode)
     yield "enforce roles", command_pb2.Command(set_access_mode=change, once=once(enforce, "access", ""))

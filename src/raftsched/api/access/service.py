@@ -19,10 +19,9 @@ from raftsched.common.access_tokens import new_token
 from raftsched.inputs import validate
 from raftsched.internal.v1 import command_pb2, grants_pb2
 from raftsched.internal.v1.grants_pb2 import SignIn
-from raftsched.model import grant_changes, grants, levels
+from raftsched.model import grant_changes, grants
 from raftsched.model.errors import InvalidField
 from raftsched.node.auth_settings import AuthSettings
-from raftsched.state.memory.access import AccessState
 from raftsched.v1 import access_pb2, access_pb2_grpc
 from raftsched.v1.access_pb2 import Grant
 
@@ -48,17 +47,10 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
         observe(context, partial(self._rehearse, put.grant.name if replaces else "", put.grant))
         if (own := _namespace_admin(context)) is not None:
             grant_changes.keep_within(put.grant, own)
-        if request.replace or request.reinstate:
-            pass
-        if (level := grants.ROLES[put.grant.role].level) > levels.GRANTS:
-            pass
-        if await self._state_to_check(context) is None:
-            # At level 3 the whole command becomes the stored row, so it must have no field that 0.3.0 lacks.
-            put.MergeFrom(grants_pb2.PutGrant(sign_in=self._sign_in, namespace_admin=own))
-            put.may_follow_revocation = not (request.replace or request.HasField("reinstate"))
+        put.MergeFrom(grants_pb2.PutGrant(sign_in=self._sign_in, namespace_admin=own))
+        put.may_follow_revocation = not (request.replace or request.HasField("reinstate"))
         if not request.reinstate:
-            # Treat `reinstate=false` as unset in the request's hash. A retry that has passed a node of 0.3.0 lacks the
-            # field, and must still count as the same request.
+            # The request's hash treats `reinstate=false` as unset, as the stored hashes do.
             request.ClearField("reinstate")
         token = ""
         if request.token_sha256:
@@ -106,12 +98,6 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
             sign_in=self._sign_in,
             namespace_admin=_namespace_admin(context),
         )
-        state = await self._state_to_check(context)
-        stored = state.by_name.get(request.name) if state is not None else None
-        if state is not None and stored is not None and request.namespace in ("", stored.grant.namespace):
-            grant_changes.check_revocation(state.by_name, state.mode, revoke, self._guard.now_ms())
-            # At level 3, the audit record takes its namespace from the command.
-            revoke.namespace = stored.grant.namespace
         await self._submit(command_pb2.Command(revoke_grant=revoke), request, request.name, context)
         return access_pb2.RevokeGrantResponse(index=self._gate.response_index)
 
@@ -144,8 +130,6 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
         if request.mode != access_pb2.ACCESS_MODE_ENFORCE and self._guard.enforces and not begins_observing:
             raise InvalidField("cannot be relaxed while the node's own settings say auth.enforce", field="mode")
         change = grants_pb2.SetAccessMode(mode=request.mode, sign_in=self._sign_in)
-        if (state := await self._state_to_check(context)) is not None:
-            grant_changes.check_mode_change(state.by_name, state.mode, change, self._guard.now_ms())
         await self._submit(command_pb2.Command(set_access_mode=change), request, "", context)
         return access_pb2.SetAccessModeResponse(mode=request.mode, index=self._gate.response_index)
 
@@ -170,14 +154,6 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
             return ""
         grant_changes.keep_within(narrowed := copy.deepcopy(new), own)
         return "" if narrowed == new else f"With roles enforced, the new grant is limited to what {own.name} may give."
-
-    async def _state_to_check(self, context: RpcContext) -> AccessState | None:
-        """Returns the current grants if the API must check a change, or None if the state machine will do so.
-
-        Raises NodeTooOld below level 3.
-        """
-        machine = self._gate.core.machine
-        return None
 
     async def _submit(
         self,
