@@ -7,6 +7,8 @@ release apply that entry too, so it makes the same writes here, in the same orde
 import hashlib
 from collections.abc import Callable
 
+from google.protobuf.message import DecodeError
+
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, Unsettled
@@ -29,9 +31,13 @@ _ALL_ROWS = 2_000
 
 def begin_cluster(context: ApplyContext, entry: bytes) -> None:
     """Prepares an empty state for its first entry. Raises Unsettled if that leaves it below the lowest level."""
-    commands = map(command_pb2.Command.FromString, command_pb2.Entry.FromString(entry).commands)
     wanted = [*range(levels.FIRST + 1, levels.LOWEST + 1)]
-    if [command.set_level.level for command in commands][: len(wanted)] != wanted:
+    try:
+        commands = command_pb2.Entry.FromString(entry).commands[: len(wanted)]
+        found = [command_pb2.Command.FromString(command).set_level.level for command in commands]
+    except DecodeError:
+        found = []
+    if found != wanted:
         raise Unsettled(levels.FIRST)
     context.writer.use_hash_once(hashlib.sha256())
 
@@ -61,7 +67,7 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
 
 
 def _begin_feed(context: ApplyContext, _command: command_pb2.SetLevel) -> None:
-    context.feed.begin(kept_after=0)
+    context.feed.begin()
     context.catalog.marks.set_swept()
     verify.begin_interval(context)
 
