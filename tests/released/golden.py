@@ -1,6 +1,6 @@
 """Replays golden logs: Raft entries that a release applied, stored with the state digests that the release computed.
 
-This file also runs in the environments of earlier releases, so it uses only what all of them have. `python -m
+This file also runs in the environment of the previous release, so it uses only what that has. `python -m
 tests.released.golden` reads logs from stdin, and writes them with the installed release's digests. Arguments such as
 `raftsched.state.scheduler.lanes.FULL=4` set constants first, as the simulator does.
 """
@@ -11,16 +11,27 @@ import json
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Any
 
+from raftsched.model import levels
 from raftsched.state.machine import Machine
 from raftsched.store.content import content_hash
 from raftsched.store.environment import TABLE_NAMES, Store
 
+if levels.LOWEST > levels.FIRST:
+    from raftsched.model.errors import Unsettled
+    from raftsched.node.conversion.archive import sealed_module
+    from raftsched.store.settled import is_settled
+else:
+    # Release 1.0.0 has no archive, and runs all its levels itself.
+    Unsettled = ()
+
 # A digest covers every write before it, so this interval only sets how precisely a difference is located.
 DIGEST_EVERY = 10
+MAP_BYTES = 1 << 32
 _MEMORY = Path("/dev/shm")
 
 
@@ -45,6 +56,9 @@ class Log:
     def is_simulation(self) -> bool:
         return self.name.startswith("tests/sim/")
 
+    def term(self, index: int) -> int:
+        return self.terms[index - 1] if self.terms else 1
+
     def line(self) -> str:
         return json.dumps(vars(self) | {"entries": [base64.b16encode(entry).decode() for entry in self.entries]}) + "\n"
 
@@ -54,19 +68,78 @@ class Log:
         return replace(log, entries=list(map(base64.b16decode, log.entries)), digests=list(map(tuple, log.digests)))
 
 
+class Replica:
+    """Applies entries to a new state as a node does: with the sealed machine until it is settled, then the live one."""
+
+    def __init__(self, directory: Path, level: int) -> None:
+        self._directory = directory
+        self._is_sealed = False
+        if levels.FIRST < level <= levels.LOWEST:
+            self.machine, self._is_sealed = sealed_machine(directory, level), True
+            self._switch_if_settled()
+            return
+        store = Store(directory, map_size=MAP_BYTES)
+        if level > levels.FIRST:
+            # While a release is recorded, this is that release's own module.
+            from tests.unit.levels import raise_level
+
+            raise_level(store, level)
+        self.machine = Machine(store, node_id=1)
+
+    def apply_entry(self, index: int, term: int, entry: bytes) -> None:
+        try:
+            self.machine.apply_entry(index, term, entry)
+        except Unsettled:
+            # The first entry leaves the empty state below the lowest level.
+            self.machine.close()
+            self.machine, self._is_sealed = sealed_machine(self._directory), True
+            self.machine.apply_entry(index, term, entry)
+        self._switch_if_settled()
+
+    def _switch_if_settled(self) -> None:
+        if self._is_sealed and self.machine.level == levels.LOWEST and is_settled(self.machine.view()):
+            self.machine.commit()
+            self.machine.close()
+            self.machine, self._is_sealed = Machine(Store(self._directory, map_size=MAP_BYTES), node_id=1), False
+
+    def close(self) -> None:
+        self.machine.close()
+
+
+def sealed_machine(directory: Path, level: int = levels.FIRST) -> Any:
+    """Opens the archive's machine. A new state is first raised to `level`, without a log entry."""
+    store = sealed_module("store.environment").Store(directory, map_size=MAP_BYTES)
+    if level > levels.FIRST:
+        context = sealed_module("state.context").ApplyContext(store, node_id=0)
+        for following in range(context.level + 1, level + 1):
+            command = sealed_module("internal.v1.command_pb2").SetLevel(
+                level=following, release=levels.RELEASE_OF_LEVEL[following]
+            )
+            sealed_module("state.commands.set_level").apply_set_level(context, command)
+        store.commit()
+    return sealed_module("state.machine").Machine(store, node_id=1)
+
+
+@contextmanager
+def scratch_directory() -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(dir=_MEMORY if _MEMORY.is_dir() else None) as directory:
+        yield Path(directory)
+
+
 def replayed(log: Log) -> Log:
     """Applies the log to an empty state with the installed release, and returns the log with the new results."""
     digests, tables = [], set()
-    with _empty_machine(log.level) as machine:
+    with scratch_directory() as directory, closing(Replica(directory, log.level)) as replica:
         for index, entry in enumerate(log.entries, 1):
-            machine.apply_entry(index, log.terms[index - 1] if log.terms else 1, entry)
+            replica.apply_entry(index, log.term(index), entry)
             if index % DIGEST_EVERY == 0 or index == len(log.entries):
-                digests.append((index, machine.digest.hex()))
-                tables |= _tables_with_rows(machine)
-        machine.commit()
+                digests.append((index, replica.machine.digest.hex()))
+                tables |= _tables_with_rows(replica.machine)
+        replica.machine.commit()
         # Some tables, such as `ready_cursors`, are written only at a commit.
-        tables |= _tables_with_rows(machine)
-        return replace(log, digests=digests, content=content_hash(machine.view())[0].hex(), tables=sorted(tables))
+        tables |= _tables_with_rows(replica.machine)
+        content = content_hash(replica.machine.view())[0].hex()
+    return replace(log, digests=digests, content=content, tables=sorted(tables))
 
 
 def difference(golden: Log) -> str:
@@ -83,28 +156,10 @@ def _tables_with_rows(machine: Machine) -> set[str]:
     return {name for name in TABLE_NAMES if view.entries(getattr(view.tables, name))}
 
 
-@contextmanager
-def _empty_machine(level: int) -> Iterator[Machine]:
-    with tempfile.TemporaryDirectory(dir=_MEMORY if _MEMORY.is_dir() else None) as directory:
-        store = Store(Path(directory), map_size=1 << 32)
-        if level > 1:
-            # Release 0.1.0 cannot import this.
-            from tests.unit.levels import raise_level
-
-            raise_level(store, level)
-        machine = Machine(store, node_id=1)
-        try:
-            yield machine
-        finally:
-            machine.close()
-
-
 def _set_constant(assignment: str) -> None:
     path, value = assignment.split("=")
     module, name = path.rsplit(".", 1)
-    # An earlier release may lack the module.
-    with suppress(ModuleNotFoundError):
-        setattr(importlib.import_module(module), name, int(value))
+    setattr(importlib.import_module(module), name, int(value))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The current code computes the same digests as every earlier release, from the entries that the release applied."""
+"""The archive and the live machine compute the same digests as every earlier release, from that release's entries."""
 
 from collections.abc import Iterable
 from contextlib import suppress
@@ -7,8 +7,9 @@ import pytest
 from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.node.conversion.archive import sealed_module
 from raftsched.state.commands import table
-from raftsched.state.earlier.commands import UP_TO_LEVEL, commands_at
 from raftsched.store.environment import TABLE_NAMES
 from tests.released.golden import Log, difference
 from tests.released.releases import FIRST, PREVIOUS, RELEASES, Released, covering_logs
@@ -61,7 +62,10 @@ def test_golden_logs_hold_every_command_and_table_of_their_level(release: Releas
         tables.update(log.tables)
         seeds += log.is_simulation
         commands |= commands_in(log)
-    known = set(commands_at(release.level).functions)
+    is_live = release.level >= levels.LOWEST
+    known = set(
+        table.APPLY if is_live else sealed_module("state.earlier.commands").commands_at(release.level).functions
+    )
     assert known - commands == ({"set_level"} if release == FIRST else set())
     assert tables == set(TABLE_NAMES[: TABLE_NAMES.index(LAST_TABLE_OF_LEVEL[release.level]) + 1])
     assert seeds >= 5
@@ -69,11 +73,9 @@ def test_golden_logs_hold_every_command_and_table_of_their_level(release: Releas
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)
 def test_a_change_at_a_released_level_is_noticed(release: Released, monkeypatch: pytest.MonkeyPatch) -> None:
-    pause = table.APPLY["pause_job"]
-    monkeypatch.setitem(
-        UP_TO_LEVEL[release.level],
-        "pause_job",
-        lambda context, command: pause(context, command_pb2.PauseJob(job=command.job)),
-    )
+    """The change is made in the machine that a node uses for the release's level."""
+    functions = (table if release.level >= levels.LOWEST else sealed_module("state.commands.table")).APPLY
+    pause = functions["pause_job"]
+    monkeypatch.setitem(functions, "pause_job", lambda context, command: pause(context, type(command)(job=command.job)))
     shortest_first = sorted(covering_logs(release), key=lambda log: len(log.entries))
     assert any(difference(log) for log in shortest_first if "pause_job" in commands_in(log))
