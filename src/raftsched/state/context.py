@@ -30,7 +30,6 @@ from raftsched.state.memory.schedule_interning import ScheduleInterner
 from raftsched.state.memory.ticks import TickTables
 from raftsched.state.results import Effects
 from raftsched.state.scheduler.blocks import ReadyBlocks
-from raftsched.state.scheduler.circuits import Circuits
 from raftsched.state.scheduler.cursors import Cursors
 from raftsched.state.scheduler.limits import Limits
 from raftsched.state.scheduler.occupancy import Occupancy
@@ -139,7 +138,6 @@ class ApplyContext:
         self.worker_groups = WorkerGroups(self.writer, self.sessions)
         self.occupancy = Occupancy(self.writer, self.catalog)
         self.limits = Limits(self.writer, self.catalog)
-        self.limits.circuits = Circuits(self.writer, self.limits.limited)
         self.worker_circuits = WorkerCircuits(self.writer)
         stored = self.writer.get(self.tables.meta, meta_keys.META_CIRCUIT_SETTINGS)
         self.circuit_settings = CircuitSettings.FromString(stored) if stored else circuit_settings.INITIAL
@@ -199,6 +197,7 @@ class ApplyContext:
         # Callbacks that are notified when executions finish. Machine sets them, because the rules that report a
         # finished execution cannot import the commands that react to it.
         self.completion_listeners: Sequence[Callable[[ApplyContext, EndedExecutions, ExecutionState], None]] = ()
+        # Machine sets this too.
         self.circuit_rules: CircuitRules
 
     def trim(self) -> None:

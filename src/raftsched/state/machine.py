@@ -147,7 +147,7 @@ class Machine:
                 self._context = ApplyContext(self._store, self._node_id, self.job_metrics)
         except (*CORRUPTION_ERRORS, *_UNREADABLE, ImpossibleState, StoreCorrupt) as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is corrupt: {error}") from error
-        self._context.circuit_rules = circuit_events
+        self._context.completion_listeners, self._context.circuit_rules = COMPLETION_LISTENERS, circuit_events
         state = self._context.state
         self.applied_index = self.committed_index = state.applied_index
         self.applied_term = state.applied_term
@@ -159,7 +159,6 @@ class Machine:
     def _publish(self) -> None:
         """Refreshes the public attributes from the context, after a load or an applied entry."""
         context = self._context
-        context.completion_listeners = COMPLETION_LISTENERS
         self.level = context.level
         self.rewind = context.rewind
         ready = context.ready.by_queue
@@ -200,7 +199,7 @@ class Machine:
         context.index = index
         commands = self._decode(entry)
         context.spare_tokens = MAX_COMMANDS - (count := len(commands))
-        planned = merging.plan(context, commands, command_pb2.Command.FromString) if count > 1 else commands
+        planned = merging.plan(context, commands) if count > 1 else commands
         self._apply_in_turn(planned, index << TOKEN_POSITION_BITS, effects)
         if context.writer.has_rows(context.tables.families) and families.has_work(context.writer):
             self._run(family_work.advance, "the table of families")
@@ -265,8 +264,7 @@ class Machine:
 
     def _apply_merged(self, merged: merging.Merged, effects: Effects) -> None:
         context = self._context
-        apply = APPLY[merged.operation]
-        results = self._run(partial(merging.apply_merged, merged, apply), merged.operation)
+        results = self._run(partial(merging.apply_merged, merged, APPLY[merged.operation]), merged.operation)
         if results is None:
             self._apply_in_turn([command.SerializeToString() for command in merged.commands], context.token, effects)
             return
@@ -294,9 +292,10 @@ class Machine:
             return
         result: Result
         try:
-            if name is None or (apply := APPLY.get(name)) is None:
+            if name is None:
                 context.state.unintelligible += 1
-                raise InvalidField("names no operation that exists at this cluster level", field="op")
+                raise InvalidField("names no operation that exists in this release", field="op")
+            apply = APPLY[name]
             if name in TIMESTAMPED and command.clock_epoch < context.rewind.epoch:
                 raise ClockUnsure("The cluster's clock was set back while the request was on its way; try again.")
             if recorded.action:
@@ -391,9 +390,9 @@ class Machine:
         """Returns a short-lived view of all applied entries, including those not yet committed to disk."""
         return self._context.writer.view()
 
-    def open_snapshot(self, *, passes: int) -> AbstractContextManager[Image]:
-        """Opens the committed state as a file that can be read `passes` times. Thread-safe."""
-        return open_image(self._store, passes=passes)
+    def open_snapshot(self) -> AbstractContextManager[Image]:
+        """Opens the committed state as a file that can be read once. Thread-safe."""
+        return open_image(self._store, passes=1)
 
     def next_due_ms(self, shards: Sequence[int]) -> int | None:
         """Returns the earliest due time in these shards of the due index; None if they are empty."""
@@ -579,7 +578,7 @@ class Machine:
     def unverified_since_ms(self) -> int:
         """Returns when the last verification began, in which all nodes hash their whole state for comparison.
 
-        Before the first verification, returns when the cluster reached level 2, or 0 at level 1.
+        Before the first verification, returns when the cluster was created or converted.
         """
         return int.from_bytes(
             self._context.writer.get(self._context.tables.meta, meta_keys.META_UNVERIFIED_SINCE) or b""

@@ -1,12 +1,12 @@
 """Merges like commands, so that their fixed cost is paid once, and divides the result among them.
 
-A node merges the commands of its own round before it proposes them (dispatch/merging.py). From level 6 on, the state
-machine also merges those of one log entry, which may contain the rounds of several nodes. It may reorder the commands
-of different nodes for that: they are concurrent, so the leader could have received them in any order.
+A node merges the commands of its own round before it proposes them (dispatch/merging.py). The state machine also
+merges those of one log entry, which may contain the rounds of several nodes. It may reorder the commands of different
+nodes for that: they are concurrent, so the leader could have received them in any order.
 """
 
 from collections import Counter, deque
-from collections.abc import Callable, Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from itertools import groupby, islice, pairwise
 from typing import NamedTuple
 
@@ -49,10 +49,10 @@ class Merged(NamedTuple):
     commands: list[Command]
 
 
-def plan(context: ApplyContext, entry: Sequence[bytes], decode: Callable[[bytes], Command]) -> Sequence[bytes | Merged]:
+def plan(context: ApplyContext, entry: Sequence[bytes]) -> Sequence[bytes | Merged]:
     """Returns an entry's commands in the order of applying them, which keeps the order of each node's commands."""
     try:
-        commands = [*map(decode, entry)]
+        commands = [*map(Command.FromString, entry)]
     except DecodeError:
         # No node proposes such a command. The machine counts it when its turn comes.
         return entry

@@ -51,7 +51,7 @@ class KeyConflict:
     """The idempotency key was already used by a different request, which created the jobs `job_ids`."""
 
     job_ids: Sequence[int]
-    # Whether that request is known to have had the same payloads. From level 6 on.
+    # Whether that request is known to have had the same payloads.
     has_same_payloads: bool = False
 
 
@@ -280,7 +280,7 @@ class Reclaimed:
     removed: int
     done: bool
     lag_ms: int | None = None
-    # The executions that the slice has examined, from level 4 on.
+    # The executions that the slice has examined.
     examined: int = 0
 
 

@@ -27,7 +27,7 @@ def serves_each_worker_alone() -> Iterator[None]:
 
     with (
         mock.patch.object(rounds, "merge", lambda _operation, waiting, _propose_alone: waiting),
-        mock.patch.object(merging, "plan", lambda _context, entry, _decode: entry),
+        mock.patch.object(merging, "plan", lambda _context, entry: entry),
         mock.patch.multiple(LeasePlanner, _commands=singly, _choose=choose_all),
     ):
         yield

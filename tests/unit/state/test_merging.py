@@ -31,7 +31,7 @@ def entry_of(node: Node, entry: Sequence[commands.Command]) -> bytes:
 
 def planned(node: Node, entry: Sequence[commands.Command]) -> list[list[commands.Command]]:
     decode = commands.Command.FromString
-    plan = merging.plan(node.machine._context, [one.SerializeToString() for one in entry], decode)
+    plan = merging.plan(node.machine._context, [one.SerializeToString() for one in entry])
     return [[decode(one)] if isinstance(one, bytes) else one.commands for one in plan]
 
 
@@ -138,7 +138,7 @@ def test_merged_commands_have_the_outcome_of_applying_them_in_turn(node: Node, t
             merged |= {part[0].WhichOneof("op") for part in parts if len(part) > 1}
             order = [one for part in parts for one in part]
             assert sorted(order, key=lambda one: one.origin) == sorted(entry, key=lambda one: one.origin)
-            with mock.patch.object(merging, "plan", lambda _context, unmerged, _decode: unmerged):
+            with mock.patch.object(merging, "plan", lambda _context, unmerged: unmerged):
                 expected = in_turn.apply(entry_of(node, order))
             effects = node.apply(entry_of(node, entry))
             assert [(request, comparable(result)) for request, result in effects.results] == [

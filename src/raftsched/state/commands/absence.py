@@ -1,4 +1,4 @@
-"""Keeps the session of a silent worker open for its runs that have a grace time. From level 6 on.
+"""Keeps the session of a silent worker open for its runs that have a grace time.
 
 A run has the grace time of its job, if that starts at most once, and otherwise the `run_grace_ms` of its session.
 

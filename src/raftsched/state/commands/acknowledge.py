@@ -38,14 +38,14 @@ MAX_EXECUTIONS = 20_000
 
 # A Started report for an execution in one of these states, under the same token, is not stale. It is a duplicate, or it
 # arrived after the Ack.
-STARTED_BEFORE = {int(ExecutionState.RUNNING), int(ExecutionState.SUCCEEDED)}
+_STARTED_BEFORE = {int(ExecutionState.RUNNING), int(ExecutionState.SUCCEEDED)}
 # The first byte of a stored result, by encoding; see store/executions/blocks.py.
 _ENCODING_BYTES = [bytes((encoding,)) for encoding in range(256)]
 
 
 def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
     """Sets executions to SUCCEEDED and stores their results. Raises InvalidField."""
-    blocks, reported = command.blocks[:], checked_results(command, context.level)
+    blocks, reported = command.blocks[:], _checked_results(command, context.level)
     leased, positions, stale = reports.match(
         context,
         blocks,
@@ -83,13 +83,13 @@ def _stored_results(blocks: Sequence[command_pb2.CompletedBlock], reported: Sequ
 
 def apply_started(context: ApplyContext, command: command_pb2.Started) -> Acknowledged:
     """Sets LEASED executions to RUNNING. Raises InvalidField."""
-    check_blocks(command.blocks)
+    _check_blocks(command.blocks)
     check_time(command.started_ms, "started_ms")
     blocks = command.blocks[:]
     times_ms = [block.started_ms or command.started_ms for block in blocks]
     for time_ms in times_ms:
         check_time(time_ms, "blocks.started_ms")
-    leased, positions, stale = reports.match(context, blocks, START, lambda found: is_in(found, STARTED_BEFORE))
+    leased, positions, stale = reports.match(context, blocks, START, lambda found: is_in(found, _STARTED_BEFORE))
     if leased:
         reported_ms = arrays.ints(times_ms).repeat([len(one.executions) // keys.ID_BYTES for one in blocks])[positions]
         start(context, leased, reported_ms)
@@ -105,7 +105,7 @@ def start(context: ApplyContext, leased: ExecutionBatch, reported_ms: Ints) -> N
 
 def apply_release(context: ApplyContext, command: command_pb2.Release) -> Acknowledged:
     """Returns leased executions to the ready queue, without using up an attempt. Raises InvalidField."""
-    check_blocks(command.blocks)
+    _check_blocks(command.blocks)
     leased, _, stale = reports.match(
         context, command.blocks, RELEASE, lambda found: is_in(found, [ExecutionState.PENDING])
     )
@@ -133,7 +133,7 @@ def release(context: ApplyContext, leased: ExecutionBatch) -> None:
         end_as_revoked(context, execution_key, execution_row)
 
 
-def checked_results(command: command_pb2.Ack, level: int) -> list[list[bytes]]:
+def _checked_results(command: command_pb2.Ack, level: int) -> list[list[bytes]]:
     """Validates the whole command, and returns the results of each of its lease blocks. Raises InvalidField."""
     reported, total = [], 0
     for number, block in enumerate(command.blocks[:]):
@@ -144,7 +144,7 @@ def checked_results(command: command_pb2.Ack, level: int) -> list[list[bytes]]:
             check_time_column(block.started_ms, "started_ms", count)
             check_time_column(block.ended_ms, "ended_ms", count)
             if results:
-                _check_results(results, "results", count, limits.result_max_bytes(level))
+                _check_results(results, "results", count, limits.RESULT_MAX_BYTES)
             if block.result_encodings and len(block.result_encodings) != len(results):
                 raise InvalidField("must be empty, or have one byte for each result", field="result_encodings")
         except InvalidField as error:
@@ -154,7 +154,7 @@ def checked_results(command: command_pb2.Ack, level: int) -> list[list[bytes]]:
     return reported
 
 
-def check_blocks(blocks: Iterable[command_pb2.LeasedBlock]) -> None:
+def _check_blocks(blocks: Iterable[command_pb2.LeasedBlock]) -> None:
     total = 0
     for number, block in enumerate(blocks):
         check_column(block.executions, f"blocks[{number}].executions")

@@ -62,7 +62,7 @@ _OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
 def apply_create_bulk_action(context: ApplyContext, command: command_pb2.CreateBulkAction) -> BulkActionCreated:
     """Stores a new running action. Raises InvalidField, IdempotencyConflict or TooManyBulkActions."""
     asked = _decode_and_check(command)
-    check_due_jobs(asked, context.state.jobs, context.level)
+    check_due_jobs(asked, context.state.jobs)
     view, table = context.writer.view(), context.tables.bulk_actions
     if known := bulk_actions.action_of_request(view, command.key, command.fingerprint):
         return BulkActionCreated(known)
@@ -71,7 +71,7 @@ def apply_create_bulk_action(context: ApplyContext, command: command_pb2.CreateB
         raise TooManyBulkActions(limit=str(MAX_RUNNING))
     newest = context.state.executions if asked.kind in ON_EXECUTIONS else context.state.jobs
     status = bulk_pb2.BulkAction(
-        id=max([next(bulk_actions.newest_first(view), 0), *(gap.end for gap in id_gaps.in_force(view))]) + 1,
+        id=max([next(bulk_actions.newest_first(view), 0), *(gap.end for gap in id_gaps.read(view))]) + 1,
         state=bulk_pb2.BULK_STATE_RUNNING,
         newest_id=min(newest, asked.newest_id) if asked.HasField("newest_id") else newest,
         caller=context.caller,
@@ -308,10 +308,10 @@ def _decode_and_check(command: command_pb2.CreateBulkAction) -> bulk_pb2.BulkAct
     return asked
 
 
-def check_due_jobs(action: bulk_pb2.BulkAction, newest_job: int, level: int) -> None:
+def check_due_jobs(action: bulk_pb2.BulkAction, newest_job: int) -> None:
     """Validates `due_jobs`, the due but unfired jobs that the action covers, if set.
 
-    Raises InvalidField or NodeTooOld.
+    Raises InvalidField.
     """
     if not action.HasField("due_jobs"):
         return

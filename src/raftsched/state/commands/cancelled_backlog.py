@@ -2,9 +2,9 @@
 
 The command that cancels a job searches only its newest executions, so older ones may remain unfinished.
 
-From level 4 on, such a job has a CANCELLATION timer, which holds a position in its history. The first pass goes from
-the newest execution to the oldest, and cancels those that wait. A leased execution may finish, but may also fail and
-wait again. A second pass therefore starts at the newest leased execution, and waits at each until its lease ends.
+Such a job has a CANCELLATION timer, which holds a position in its history. The first pass goes from the newest
+execution to the oldest, and cancels those that wait. A leased execution may finish, but may also fail and wait again. A
+second pass therefore starts at the newest leased execution, and waits at each until its lease ends.
 
 The pause or the removal of a named schedule makes the same passes. They then spare the flows that have begun, and the
 runs after a resume. A removal also discards the job's dead letters, which nobody could replay. A new single date makes
@@ -35,15 +35,9 @@ SLICE_ROWS = 500
 _FIRST_SLICE_ROWS = 30
 # How often the second pass checks a leased execution.
 RECHECK_MS = 5_000
-# The placeholder job id of one special timer, which scans `meta` for the jobs that were cancelled before level 4. That
-# timer stores the key at which the scan continues.
-_EARLIER_JOBS = 0
-
-
-def begin_level(context: ApplyContext) -> None:
-    """Starts to give timers to the jobs that were cancelled before level 4."""
-    if context.cancelling:
-        cancellation.set_timer(context, _EARLIER_JOBS, meta_keys.META_CANCELLING)
+# The placeholder job id of one special timer, which the conversion of an earlier release's state sets. It scans `meta`
+# for the cancelled jobs that have no timer, and stores the key at which the scan continues.
+_ALL_JOBS = 0
 
 
 def stop_runs(context: ApplyContext, packed_job: bytes, job_row: bytes, oldest: bytes = b"") -> None:
@@ -63,8 +57,8 @@ def advance(context: ApplyContext, timer_key: bytes) -> None:
     job = keys.unpack_deadline(timer_key)[2]
     (position,) = context.writer.get_all(context.tables.deadlines, [timer_key])
     context.writer.delete(context.tables.deadlines, timer_key)
-    if job == _EARLIER_JOBS:
-        _find_earlier_jobs(context, position)
+    if job == _ALL_JOBS:
+        _find_jobs_without_timers(context, position)
     # If the job has been deleted, the removal of its history cancels the rest.
     elif (job_row := job_table.get(context.writer, packed_job := keys.pack_id(job))) is not None:
         position = position or job_row[rows.JOB_LAST_EXECUTION] + keys.NO_EXECUTION
@@ -122,11 +116,11 @@ def _cancel_some(context: ApplyContext, packed_job: bytes, position: bytes, limi
     return True
 
 
-def _find_earlier_jobs(context: ApplyContext, first: bytes) -> None:
+def _find_jobs_without_timers(context: ApplyContext, first: bytes) -> None:
     cursor = context.writer.cursor(context.tables.meta)
     following = islice(cursor.iternext(values=False), SLICE_ROWS + 1) if cursor.set_range(first) else ()
     flags = [key for key in following if key.startswith(meta_keys.META_CANCELLING)]
     if len(flags) > SLICE_ROWS:
-        cancellation.set_timer(context, _EARLIER_JOBS, flags.pop())
+        cancellation.set_timer(context, _ALL_JOBS, flags.pop())
     for key in flags:
         cancellation.set_timer(context, keys.unpack_id(key.removeprefix(meta_keys.META_CANCELLING)))

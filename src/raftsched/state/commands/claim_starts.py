@@ -1,4 +1,4 @@
-"""Applies ClaimStarts, with which a worker records that its handlers begin their work. From level 6 on.
+"""Applies ClaimStarts, with which a worker records that its handlers begin their work.
 
 A granted claim makes its execution RUNNING, so the session's grace time covers it (absence.py). It can also store a
 start record (dedup.py), which tells a later lease that the work had begun, and read one other dedup key.

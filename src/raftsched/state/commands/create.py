@@ -63,7 +63,7 @@ def apply_create_jobs(
     """
     if not command.key:
         return write_create(context, check_create(context, command, replaced, removed))
-    checksum = idempotency_keys.checksum_of(context, command.packed.payloads or [job.payload for job in command.jobs])
+    checksum = idempotency_keys.checksum_of(command.packed.payloads or [job.payload for job in command.jobs])
     if known := idempotency_keys.find(context, command.key_namespace, command.key):
         return known.result_for(command.fingerprint, checksum)
     # A caller who has chosen the id may repeat the create once the name is free.
@@ -107,7 +107,7 @@ def check_create(
     names = check_jobs(context, jobs, command, profiles, replaced)
     plan = new_edges.check(context, listed, profiles, command.nodes, removed)
     workflows.check(command)
-    sends = checked_sends(context, command, jobs, profiles)
+    sends = checked_sends(command, jobs, profiles)
     if sends and removed is not None:
         raise InvalidField("cannot be part of an apply", field="job_keys")
     decision = Decision(context, jobs, profiles, sends) if sends else None

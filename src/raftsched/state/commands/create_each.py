@@ -1,4 +1,7 @@
-"""Applies CreateEach, with which releases before 0.5.0 batch independent requests for one plain one-off job each."""
+"""Applies CreateEach, a batch of independent requests for one plain one-off job each.
+
+Nodes propose CreateMany instead, but the log of a converted cluster may still hold this command.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
@@ -40,7 +43,7 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
     check_jobs(context, jobs, create, profiles)
     if new_edges.check(context, create.jobs, profiles) is not None:
         raise InvalidField("must contain only jobs without upstreams", field="create")
-    sends = checked_sends(context, create, jobs, profiles)
+    sends = checked_sends(create, jobs, profiles)
 
     request_keys = id_columns.split(command.keys, keys.IDEMPOTENCY_BYTES)
     fingerprints = id_columns.split(command.fingerprints, idempotency_keys.FINGERPRINT_BYTES)

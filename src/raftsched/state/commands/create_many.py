@@ -119,7 +119,7 @@ class _Creation:
         known = idempotency_keys.find_each(self._context, [one.key for one in requests])
         for one in requests if known else ():
             if one.key in known:
-                checksum = checksum_of(self._context, (one.job.payload,))
+                checksum = checksum_of((one.job.payload,))
                 self.results[one.position] = known[one.key].result_for(one.fingerprint, checksum)
         for one in [one for one in requests if one.name and one.key not in known]:
             if refusal := answers.earlier_refusal(self._context, one.key, one.fingerprint):
@@ -160,7 +160,7 @@ class _Creation:
         ]
         self.results.update(zip(map(attrgetter("position"), requests), made, strict=True))
         known = [
-            Known(one.fingerprint, result.job_ids, result.merged, checksum_of(context, (payload,)))
+            Known(one.fingerprint, result.job_ids, result.merged, checksum_of((payload,)))
             for one, result, payload in zip(requests, made, checked.jobs.payloads, strict=True)
         ]
         tags = [one.asked.id_tags for one in requests]

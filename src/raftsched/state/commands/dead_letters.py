@@ -164,7 +164,7 @@ def _check(
 def _check_copies(context: ApplyContext, execution_rows: Iterable[bytes]) -> None:
     """A replay is atomic, so it cannot stop when its budget is spent."""
     copied = (
-        row for row in execution_rows if keeps_payload(context.level, row) and not any(row[rows.EXECUTION_REPLAYED_AS])
+        row for row in execution_rows if keeps_payload(row) and not any(row[rows.EXECUTION_REPLAYED_AS])
     )
     sizes = (rows.number_at(row, rows.EXECUTION_PAYLOAD_BYTES) for row in copied)
     if sum(size for size in sizes if size > SMALL_PAYLOAD_MAX_BYTES) > _COPIED_MAX_BYTES:
@@ -223,7 +223,7 @@ def _start_replay(
     """Starts the replay of one dead letter, and returns the new execution's id. Updates the job's row in `job_rows`."""
     writer, tables = context.writer, context.tables
     packed_job = execution_row[rows.EXECUTION_JOB]
-    has_own = keeps_payload(context.level, execution_row)
+    has_own = keeps_payload(execution_row)
     present = current_handler.profile_for(context, job_rows[packed_job], execution_row, takes_payload=not has_own)
     cause = execution_pb2.EXECUTION_CAUSE_REPLAY
     payload_key = movable_payloads.key_of(writer, execution_key)

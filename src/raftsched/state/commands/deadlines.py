@@ -2,8 +2,8 @@
 
 Tick expires worker sessions, run timeouts (limits on an attempt's duration) and start deadlines (limits on how late a
 run may start). It also advances background work by one bounded slice: deleting a job's history, cancelling its backlog,
-backfills, repairs after a clock rewind, assigning new cron ticks to jobs, and data migrations after the level has
-risen. The command is unrelated to the ticks of a schedule.
+backfills, repairs after a clock rewind, and assigning new cron ticks to jobs. The command is unrelated to the ticks of
+a schedule.
 """
 
 from collections.abc import Callable
@@ -42,7 +42,6 @@ class Deferred(NamedTuple):
 
     backfills: bool = False
     run_timeouts: bool = False
-    checksums: bool = False
 
 
 NONE_DEFERRED = Deferred()
@@ -58,7 +57,7 @@ def next_deadline_ms(context: ApplyContext, grace_ms: int = 0, deferred: Deferre
     if (expiry_ms := first_ms.get(keys.SESSION_EXPIRY)) is not None:
         times.append(max(expiry_ms + grace_ms, context.state.session_floor_ms))
     if (timeout_ms := first_ms.get(keys.RUN_TIMEOUT)) is not None and not deferred.run_timeouts:
-        times.append(max(timeout_ms + run_timeouts.report_grace_ms(context) + grace_ms, context.state.session_floor_ms))
+        times.append(max(timeout_ms + run_timeouts.REPORT_GRACE_MS + grace_ms, context.state.session_floor_ms))
     for kind in first_ms.keys() & {keys.START_DEADLINE, keys.BORROWING, *_BACKGROUND_WORK}:
         if not (kind == keys.BACKFILL and deferred.backfills):
             times.append(first_ms[kind])
@@ -95,7 +94,7 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
             sessions.end(context, keys.unpack_deadline(key)[2], budget)
             limit -= 1
         timeouts = 0 if command.defers_run_timeouts else limit
-        for key in _expired(context, keys.RUN_TIMEOUT, timeouts, run_timeouts.report_grace_ms(context) + grace_ms):
+        for key in _expired(context, keys.RUN_TIMEOUT, timeouts, run_timeouts.REPORT_GRACE_MS + grace_ms):
             if budget.is_spent:
                 break
             run_timeouts.expire(context, key)

@@ -13,10 +13,9 @@ A claim with `starts_attempt` is the start record of a job with `at_most_once`. 
 the execution's state RUNNING (rules/executions/at_most_once.py).
 
 A completion with `put` and a claim with `read_only` need no lease. A put replaces the key's result and expiry, but
-keeps its owner, so that the owner's completion still succeeds, and changes nothing. write_keys.py has the puts of
-level 6.
+keeps its owner, so that the owner's completion still succeeds, and changes nothing. write_keys.py has the other puts.
 
-From level 5 on, the keys of steps go to the execution's journal instead (rules/children/steps.py).
+The keys of steps go to the execution's journal instead (rules/children/steps.py).
 """
 
 import re
@@ -67,7 +66,7 @@ class _Changes:
             claimants = {claim.execution for claim in claims if not claim.read_only}
             tokens = _tokens(context, claimants) if claimants else {}
         self._tokens = tokens
-        self.row_keys = dedup_rows.places_of(context.writer, context.level, [*completions, *claims])
+        self.row_keys = dedup_rows.places_of(context.writer, [*completions, *claims])
         self.stored = dedup_rows.read(context.writer, self.row_keys)
         self.changed: dict[bytes, DedupRow] = {}
         context.effects.named_keys += completions, claims
@@ -90,7 +89,7 @@ class _Changes:
         found = self.changed.get(row_key) or self.stored.get(row_key)
         if steps.SEPARATOR in command.key and (claimed := steps.claim(context, command, found)):
             return claimed
-        steps.refuse_step_call(context, command)
+        steps.refuse_step_call(command)
         if (
             found
             and _is_in_force(context, found)
@@ -109,7 +108,7 @@ class _Changes:
         result = command.result
         # A key that is no step of a journal is refused below if it comes with a `step`.
         is_step = command.HasField("step") and not command.HasField("put")
-        if len(result) > (max_bytes := limits.completion_max_bytes(self._context.level, is_step=is_step)):
+        if len(result) > (max_bytes := limits.completion_max_bytes(is_step=is_step)):
             raise InvalidField(f"is larger than {max_bytes} bytes", field="result")
         if command.HasField("put"):
             return self._put(command, row_key)
@@ -118,7 +117,7 @@ class _Changes:
         found = self.changed.get(row_key) or self.stored.get(row_key)
         if found is None or found.token != command.token or not _is_in_force(self._context, found):
             raise KeyNotOwned(key=command.key)
-        steps.refuse_step_call(self._context, command)
+        steps.refuse_step_call(command)
         if not found.completed:
             expiry_ms = self._context.now_ms + found.keep_ms
             self.changed[row_key] = DedupRow(

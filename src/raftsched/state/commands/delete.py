@@ -44,9 +44,9 @@ Deferred = dict[bytes, bytes] | None
 
 
 @contextmanager
-def batch(context: ApplyContext, jobs: Sequence[int]) -> Iterator[Deferred]:
+def batch(context: ApplyContext, jobs: Sequence[int]) -> Iterator[dict[bytes, bytes]]:
     """Wraps the deletes of some of these jobs, which share the fixed cost of removing executions."""
-    deferred: Deferred = {}
+    deferred: dict[bytes, bytes] = {}
     with context.writer.prefetching("payloads", arrays.ints([job for job in jobs if job <= context.state.jobs])):
         yield deferred
     if deferred:

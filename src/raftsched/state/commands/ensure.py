@@ -6,15 +6,12 @@ state has changed since, the command fails and the API plans again. The rules fo
 rules/replacement/.
 """
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Container, Sequence
 
 from raftsched.common.schedule_owners import is_named_schedule
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
-from raftsched.model.errors import (
-    EtagMismatch,
-    InvalidField,
-)
+from raftsched.model.errors import EtagMismatch, InvalidField
 from raftsched.state.commands import update
 from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_calendar
 from raftsched.state.commands.create import apply_create_jobs
@@ -42,20 +39,6 @@ def apply_ensure(context: ApplyContext, change: command_pb2.Ensure) -> Ensured:
     Raises EtagMismatch if the plan is out of date, or the error of a command that the plan contains, such as UpdateJob.
     Writes nothing in either case.
     """
-    return ensure_with(context, change, _create, pruning.prune)
-
-
-def ensure_with(
-    context: ApplyContext,
-    change: command_pb2.Ensure,
-    create: Callable[[ApplyContext, command_pb2.Ensure, range], Sequence[int]],
-    prune: Callable[[ApplyContext, command_pb2.Declaration], object],
-) -> Ensured:
-    """Applies an Ensure with the rules of one level.
-
-    `create` creates the new jobs, retires the range of ids that they replace, and returns the new ids. `prune` retires
-    the declared jobs without a successor.
-    """
     _check(context, change)
     declared = change.declaration
     if guard(context.writer, declared) != change.guard or has_operation_in_progress(context.writer, declared.id):
@@ -71,7 +54,7 @@ def ensure_with(
         update.write_update(context, one)
     match change.WhichOneof("op"):
         case "create":
-            created = create(context, change, range(declared.id, declared.id + declared.count))
+            created = _create(context, change, range(declared.id, declared.id + declared.count))
             declared.id, declared.count = created[0], len(created)
             declared.has_run, declared.remembered, declared.ended = False, 0, 0
         case "put_calendar":
@@ -83,7 +66,7 @@ def ensure_with(
         case "delete_limit":
             apply_delete_limit(context, change.delete_limit)
     if change.prunes:
-        prune(context, declared)
+        pruning.prune(context, declared)
         declarations.forget(context, declared_keys.key_of(declared))
         return Ensured(declared.id)
     if declared.kind == apply_pb2.RESOURCE_KIND_JOB:
@@ -112,9 +95,9 @@ def _set_dormant(context: ApplyContext, change: command_pb2.Ensure) -> None:
 def _name_workflow(context: ApplyContext, declared: command_pb2.Declaration, *, is_created: bool) -> None:
     """Records the workflow's name.
 
-    An apply may also adopt a workflow: give the name to one that already exists. From level 3 on, the newest job id and
-    the command's token are then recorded too, to date the adoption. The workflow's own id does not show which other
-    workflows had the name before it.
+    An apply may also adopt a workflow: give the name to one that already exists. The newest job id and the command's
+    token are then recorded too, to date the adoption. The workflow's own id does not show which other workflows had the
+    name before it.
     """
     writer, table, key = context.writer, context.tables.declared, declared_keys.workflow_name(declared.id)
     if not is_created and writer.get(table, key) is None:
@@ -164,18 +147,17 @@ def _create(context: ApplyContext, change: command_pb2.Ensure, replaced: range) 
     early_ms = early_tick_of_pruned(context, packed_job) if packed_job else 0
     created = apply_create_jobs(context, change.create, replaced, change.removed_upstreams).job_ids
     _complete_ended(context, change, created)
-    pause_new(context, change, created)
+    _pause_new(context, change, created)
     ended = replacing.replace(context, change.declaration, created)
     processed_ms = max(replacing.align_ended_schedules(context, ended), early_ms)
     takers = {keys.unpack_id(packed_job) for one in ended for packed_job in one.takers}
-    begin_after(context, change, created, processed_ms, but=takers)
+    _begin_after(context, change, created, processed_ms, but=takers)
     return created
 
 
 def early_tick_of_pruned(context: ApplyContext, packed_job: bytes) -> int:
     """Returns the future tick that the job has processed early because of its jitter, if it is pruned. Otherwise 0."""
-    is_pruned = retirement_flags.flag_of(context.writer, packed_job) == retirement_flags.PRUNED
-    if not is_pruned:
+    if retirement_flags.flag_of(context.writer, packed_job) != retirement_flags.PRUNED:
         return 0
     job_row = job_table.get(context.writer, packed_job)
     if job_row is None or job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
@@ -186,12 +168,8 @@ def early_tick_of_pruned(context: ApplyContext, packed_job: bytes) -> int:
     return processed_ms if context.now_ms < processed_ms <= context.now_ms + early_ms else 0
 
 
-def begin_after(
-    context: ApplyContext,
-    change: command_pb2.Ensure,
-    created: Sequence[int],
-    processed_ms: int,
-    but: Container[int] = (),
+def _begin_after(
+    context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int], processed_ms: int, but: Container[int]
 ) -> None:
     """Makes the new recurring jobs begin after `processed_ms`, up to which their predecessors have handled ticks.
 
@@ -203,7 +181,7 @@ def begin_after(
             update.begin_after(context, keys.pack_id(job), change.create.schedules[new.schedule - 1], processed_ms)
 
 
-def pause_new(context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int]) -> None:
+def _pause_new(context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int]) -> None:
     """Pauses the new jobs that inherit a pause from their predecessors, as listed in the plan."""
     for paused in change.pauses:
         if _state(context, created[paused.job]) != rows.JOB_COMPLETED:

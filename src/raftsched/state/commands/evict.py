@@ -1,11 +1,11 @@
-"""Applies Evict, which removes the oldest successes before their retention ends. From level 5 on.
+"""Applies Evict, which removes the oldest successes before their retention ends.
 
 The state's size differs between nodes, so the leader measures it, and the command only says how much may go
 (dispatch/eviction_loop.py). Two cursors run over execution ids. The *front* examines each execution once. The other
 cursor revisits what the front had to leave, such as executions that were unfinished. It goes first, since those are
 older. Unlike Reclaim, Evict adds no waiters to the expiry index: nothing must be removed once the state fits again.
 
-From level 6 on, a command belongs to a stage (model/size_budget.py), and each stage has its own two cursors.
+A command belongs to a stage (model/size_budget.py), and each stage has its own two cursors.
 """
 
 from raftsched.internal.v1 import command_pb2

@@ -81,7 +81,7 @@ def _detail_of(reported: command_pb2.FailedExecution | command_pb2.FailedBlock) 
 
 def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Acknowledged:
     """Records the failures, and returns the executions whose reports were stale. Raises InvalidField."""
-    check_fail(command, command.blocks)
+    _check(command)
     report = _Report(command)
     leased, positions, stale = reports.match(context, report.blocks, FAIL, _have_failed_already)
     if any(HANDLER_MISSING_CLASS in detail.classes for detail in report.details):
@@ -141,8 +141,8 @@ def _release_missing_handlers(
 ) -> Mask:
     """Releases the executions that a worker failed only because it lacks their handler, and returns which they are.
 
-    Workers of release 0.1.0 do not declare their handlers, so they can be leased work that they cannot run. Releasing
-    the execution lets another worker take it without using up an attempt.
+    A worker that does not declare its handlers can be leased work that it cannot run. Releasing the execution
+    lets another worker take it without using up an attempt.
     """
     is_refused = np.array([HANDLER_MISSING_CLASS in detail.classes for detail in details], np.bool_) & is_in(
         leased, RELEASE
@@ -156,8 +156,8 @@ def _release_missing_handlers(
     return is_refused
 
 
-def check_fail(command: command_pb2.Fail, blocks: Sequence[command_pb2.FailedBlock]) -> None:
-    """Checks the command's single failures, and these of its failure blocks. Raises InvalidField."""
+def _check(command: command_pb2.Fail) -> None:
+    blocks = command.blocks
     check_total(len(command.failures) + sum(len(block.executions) for block in blocks) // keys.ID_BYTES)
     for position, block in enumerate(blocks):
         _check_block(block, f"blocks[{position}]")

@@ -52,7 +52,7 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
 
     Raises InvalidField.
     """
-    shards = checked_shards(command)
+    shards = _checked_shards(command)
     if command.ahead:
         taken, more = due.take_named(context, command.ahead), False
     else:
@@ -99,7 +99,7 @@ def fire_created(context: ApplyContext, jobs: JobColumns, profiles: Profiles, fi
         _fire_jobs(context, JobHeads(context.writer, ids), due_ms)
 
 
-def checked_shards(command: command_pb2.Fire) -> list[int]:
+def _checked_shards(command: command_pb2.Fire) -> list[int]:
     """Validates the command, and returns its distinct shards in order. Raises InvalidField."""
     shards = sorted(set(command.shards))
     if shards and shards[-1] >= keys.SHARDS:

@@ -1,7 +1,7 @@
-"""Applies PutGrant, RevokeGrant and SetAccessMode, which exist from cluster level 3 on.
+"""Applies PutGrant, RevokeGrant and SetAccessMode.
 
 A grant gives a role to a token, a certificate or a person. The state machine stores grants, and the API layer enforces
-them. From level 4 on, the state machine also keeps these invariants, whatever the order of concurrent calls:
+them. The state machine also keeps these invariants, whatever the order of concurrent calls:
 
 * A cluster that enforces roles keeps an admin who can sign in (`model/grant_changes.py`).
 * A token that was revoked or replaced gets no new grant, unless the command says `reinstate`, or completes a
@@ -33,7 +33,7 @@ def apply_put_grant(context: ApplyContext, command: grants_pb2.PutGrant) -> Done
     """
     access, name, token = context.access, command.grant.name, command.token_sha256
     _check(command, context.level)
-    # This comes before NameTaken, to which the command line of 0.3.0 responds by revoking the name's valid token.
+    # This comes before NameTaken, to which a script may respond by revoking the name's valid token.
     revoked = context.writer.get(context.tables.meta, meta_keys.META_REVOKED_TOKEN + token)
     if revoked is not None and not (command.reinstate or _completes_replacement(context, command, revoked)):
         message = "this token has been revoked or replaced; make a new token, or ask to reinstate it (--reinstate)"
@@ -46,7 +46,7 @@ def apply_put_grant(context: ApplyContext, command: grants_pb2.PutGrant) -> Done
         what = "another grant's token" if is_current else "a token that was revoked or replaced under another name"
         raise InvalidField(f"is the hash of {what}; make a new token", field="token_sha256")
     is_full = old is None and len(access.by_name) >= grants.GRANTS_MAX
-    if is_full and (not forget_expired(context, context.now_ms, 1)):
+    if is_full and not forget_expired(context, context.now_ms, 1):
         raise InvalidField(f"there are {grants.GRANTS_MAX:,} grants already; revoke one first", field="grant")
     command.grant.create_time.FromMilliseconds(context.now_ms)
     new = grants_pb2.PutGrant(grant=command.grant, token_sha256=token)
@@ -69,8 +69,8 @@ def apply_put_grant(context: ApplyContext, command: grants_pb2.PutGrant) -> Done
 def apply_revoke_grant(context: ApplyContext, command: grants_pb2.RevokeGrant) -> Done:
     """Deletes a grant, together with the replaced tokens that are still valid under its name.
 
-    Raises GrantNotFound, also if the command names a namespace other than the grant's. From level 4 on, also raises
-    InvalidField and PermissionDenied.
+    Raises GrantNotFound, also if the command names a namespace other than the grant's. Also raises InvalidField and
+    PermissionDenied.
     """
     others = dict(context.access.by_name)
     stored = others.pop(command.name, None)
@@ -111,7 +111,7 @@ def _check(command: grants_pb2.PutGrant, level: int) -> None:
     grant = command.grant
     if not 1 <= len(grant.name) <= grants.NAME_MAX_LENGTH:
         raise InvalidField(f"must have 1–{grants.NAME_MAX_LENGTH} characters", field="grant.name")
-    grants.require_known_role(grant.role, level)
+    grants.require_known_role(grant.role)
     if not grant.kind or grant.kind not in access_pb2.GrantKind.values():
         raise InvalidField("must be TOKEN, CERTIFICATE or PERSON", field="grant.kind")
     if len(command.token_sha256) != (grants.HASH_BYTES if grant.kind == access_pb2.GRANT_KIND_TOKEN else 0):
@@ -154,7 +154,7 @@ def _overlapping(
 
 
 def _completes_replacement(context: ApplyContext, command: grants_pb2.PutGrant, revoked: bytes) -> bool:
-    """Whether the command is the second half of 0.3.0's `--replace`, which revokes a grant and creates it again.
+    """Whether the command is the second half of a replacement that revokes a grant and creates it again.
 
     It is if the token was revoked moments ago, and now gets a changed grant under the same name.
 

@@ -112,7 +112,8 @@ def apply_lease_many(context: ApplyContext, command: command_pb2.LeaseMany) -> L
 def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
     many = command_pb2.LeaseMany(queues=command.queues, payload_bytes_limit=command.payload_bytes_limit)
     many.shares.add(session=command.session, limit=command.limit)
-    return apply_lease_many(context, many).leases.get(0) or nothing(context, command.session)
+    leases = apply_lease_many(context, many).leases
+    return leases.get(0) or Leased(command.session, context.token, (), b"", (), (), ())
 
 
 class _Leasing:
@@ -127,7 +128,7 @@ class _Leasing:
         shares = command.shares[: min(MAX_EXECUTIONS, 1 + context.spare_tokens)]
         self._shares = [_bounded(context, share) if share.most_leased else share for share in shares]
         self._tokens = count(context.token)
-        self._queues = asked_queues(context, command)
+        self._queues = _asked_queues(context, command)
         self._payload_bytes_limit = command.payload_bytes_limit
         self._pooling = command.pooling
         self._moves_retries, self._leaves_retries = command.moves_retries, command.leaves_retries
@@ -154,7 +155,7 @@ class _Leasing:
         if suspects:
             for at, session in sessions.items():
                 self._store_own()
-                for ready, max_size in sources(context, session):
+                for ready, max_size in _sources(context, session):
                     if ready is not context.ready and at not in self.served:
                         self._serve([at], _Offer(ready, self._queues, self._handlers_of(session)), max_size)
             sessions = {
@@ -174,15 +175,15 @@ class _Leasing:
                 only, fitting = ejected_offers.only(handlers, probe), partial(self._fitting, at)
                 taken = context.circuit_rules.take_probe(context, session, pool, ids[pool.queue], only, fitting)
                 if taken and (taken := self._startable(taken)):
-                    self._grant(taken, arrays.ints([at] * len(taken)), measure(context, taken, 0).progress)
+                    self._grant(taken, arrays.ints([at] * len(taken)), _measure(context, taken, 0).progress)
         for left, queues in () if probe else ejected_offers.remaining(handlers, ejections, [*ids]):
-            for ready, max_size in sources(context, session):
+            for ready, max_size in _sources(context, session):
                 if at not in self.served:
                     self._serve([at], _Offer(ready, [ids[queue] for queue in queues], left), max_size)
 
     def _fitting(self, at: int, found: ExecutionBatch) -> int:
         """Returns how many of these executions, from the first on, one share can take."""
-        measured, share = measure(self._context, found, self._payload_bytes_limit), self._shares[at]
+        measured, share = _measure(self._context, found, self._payload_bytes_limit), self._shares[at]
         return len(allocate([share], measured.sizes[: min(measured.fitting, share.limit, self._left)]))
 
     def _handlers_of(self, session: int) -> HandlerSet:
@@ -220,7 +221,7 @@ class _Leasing:
         context, (ready, queues, handlers) = self._context, offer
 
         def allocated(ids: Ints) -> tuple[Measured, Ints]:
-            measured = measure(context, _fetch(context, ids), self._payload_bytes_limit)
+            measured = _measure(context, _fetch(context, ids), self._payload_bytes_limit)
             return measured, allocate(shares, measured.sizes[: measured.fitting])
 
         session, free_slots = shares[0].session, sum([max(0, share.limit - share.prefetch) for share in shares])
@@ -267,7 +268,7 @@ class _Leasing:
     def _startable(self, taken: ExecutionBatch) -> ExecutionBatch:
         """Returns the executions that may still start, and ends the others."""
         context = self._context
-        for check in checks_for(context, taken):
+        for check in _checks_for(context, taken):
             self.has_checked = True
             self._store()
             kept, _ = check(context, taken.execution_keys(), taken.rows())
@@ -319,11 +320,7 @@ def _separate_large(context: ApplyContext, ready: ReadyQueue, selection: Selecti
     return True
 
 
-def nothing(context: ApplyContext, session: int) -> Leased:
-    return Leased(session, context.token, (), b"", (), (), ())
-
-
-def asked_queues(context: ApplyContext, command: command_pb2.Lease | command_pb2.LeaseMany) -> list[int]:
+def _asked_queues(context: ApplyContext, command: command_pb2.LeaseMany) -> list[int]:
     """Returns the ids of the command's queues that exist and are not paused, in order."""
     names = [name for name in command.queues[:SESSION_QUEUES_MAX] if name not in context.queues.pauses]
     return [*filter(None, dict.fromkeys(map(context.catalog.find_queue, names)))]
@@ -337,14 +334,14 @@ def leasable_from_ms(context: ApplyContext, session: int, queue: str) -> int | N
     """Returns when to propose a Lease for this session and queue: 0 for now, None if no time is known."""
     if not _is_present(context, session):
         return None
-    offered = [ready for ready, _ in sources(context, session)]
+    offered = [ready for ready, _ in _sources(context, session)]
     if context.suspects.is_reserved_for_suspect(session, context.now_ms, context.worker_circuits.ejections.by_session):
         offered = [ready for ready in offered if ready.suspicion == ALONE]
     times_ms = [ready.leasable_from_ms(queue, context.worker_groups.handlers_of(session)) for ready in offered]
     return min((time_ms for time_ms in times_ms if time_ms is not None), default=None)
 
 
-def sources(context: ApplyContext, session: int) -> list[tuple[ReadyQueue, int]]:
+def _sources(context: ApplyContext, session: int) -> list[tuple[ReadyQueue, int]]:
     """Returns the ready queues that the session may lease from, suspects first, each with its maximum block size.
 
     There are none while the session has leased a suspect that must run alone on its worker.
@@ -355,7 +352,7 @@ def sources(context: ApplyContext, session: int) -> list[tuple[ReadyQueue, int]]
     return [*suspects, (context.ready, MAX_EXECUTIONS)]
 
 
-def checks_for(context: ApplyContext, taken: ExecutionBatch) -> list[Check]:
+def _checks_for(context: ApplyContext, taken: ExecutionBatch) -> list[Check]:
     """Returns the checks that these executions need, which are usually none.
 
     An execution may not start if its job or an ancestor was cancelled, or if it has exceeded the job's `start_deadline`
@@ -379,7 +376,7 @@ def _fetch(context: ApplyContext, selected: Ints) -> ExecutionBatch:
     return found
 
 
-def measure(context: ApplyContext, found: ExecutionBatch, payload_bytes_limit: int) -> Measured:
+def _measure(context: ApplyContext, found: ExecutionBatch, payload_bytes_limit: int) -> Measured:
     """Reads the progress of executions, and applies the bounds on a whole selection."""
     fitting, sizes = found.ids.size, found.payload_bytes
     if upstreams.any_depends(context, found):

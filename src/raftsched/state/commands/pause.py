@@ -37,7 +37,7 @@ def apply_pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> Job
     """Pauses a job like `pause_job`. For a workflow step, also pauses that step in the workflow's predecessors."""
     changed = pausing.pause_job(context, command)
     for packed_job, job_row in _predecessor_steps(context, command.job):
-        if pausing.is_pausable(context, job_row):
+        if pausing.is_pausable(job_row):
             pausing.set_paused(context, packed_job, job_row, command.note)
     return changed
 
@@ -165,7 +165,7 @@ def _count_failure(context: ApplyContext, packed_job: bytes, status: ExecutionSt
     allowed = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.pause_after_failures
     if not allowed or failures < allowed:
         return
-    if not pausing.is_pausable(context, job_row) and not pausing.has_queued_occurrences(context, packed_job, job_row):
+    if not pausing.is_pausable(job_row) and not pausing.has_queued_occurrences(context, packed_job, job_row):
         return
     if job_row[rows.JOB_STATE] != rows.JOB_WAITING or due_entry.is_indexed(context, packed_job, job_row):
         pausing.set_paused(context, packed_job, job_row, f"{failures} executions in a row became dead letters")

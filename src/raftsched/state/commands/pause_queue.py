@@ -1,4 +1,4 @@
-"""Applies PauseQueue and ResumeQueue, from cluster level 2 on. Nothing is leased from a paused queue."""
+"""Applies PauseQueue and ResumeQueue. Nothing is leased from a paused queue."""
 
 from dataclasses import replace
 

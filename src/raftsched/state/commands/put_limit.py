@@ -71,7 +71,7 @@ def apply_put_limit(context: ApplyContext, command: command_pb2.PutLimit) -> Lim
 
 def _put_default(context: ApplyContext, command: command_pb2.PutLimit, stored: bytes | None) -> LimitStored:
     if stored is not None and not context.limits.default:
-        # The row is from an earlier level, and has limited only the tenant with this very name.
+        # An earlier release wrote this row, which has limited only the tenant with this very name.
         _delete(context, DEFAULT_KEY, stored)
     burst, exempt = limit_rows.burst_of(command.rate, command.burst), context.catalog.intern(keys.TENANT, "")
     row = limit_rows.LimitRow(

@@ -1,7 +1,6 @@
 """Applies RecordTimings, which adds the wait and run times that one node has measured to the queues' history.
 
-The history is a time series with buckets of fixed length. The command exists from cluster level 3 on. From level 6 on,
-it also adds to the history of handlers.
+The history is a time series with buckets of fixed length. The command also adds to the history of handlers.
 """
 
 from raftsched.inputs.validate import check_handler, check_namespace

@@ -70,16 +70,6 @@ def apply_replace_ticks(context: ApplyContext, command: command_pb2.ReplaceTicks
     return Done()
 
 
-def begin_level(context: ApplyContext) -> None:
-    """Starts the scan of jobs when the cluster reaches level 4.
-
-    The scan records which ticks of an outage each schedule must store for its jobs (rules/occurrences/outages.py).
-    """
-    if context.writer.entries(context.tables.schedules):
-        context.writer.put(context.tables.meta, meta_keys.META_UNKNOWN_LOOKBACKS, b"")
-        context.writer.put(context.tables.meta, meta_keys.META_RESTAMPING, keys.pack_id(0))
-
-
 def is_in_progress(context: ApplyContext) -> bool:
     """Whether the scan of jobs is unfinished."""
     return context.writer.has_rows(context.tables.meta, meta_keys.META_RESTAMPING)
@@ -94,6 +84,7 @@ def restamp_some(context: ApplyContext, limit: int) -> None:
     found = list(islice(job_table.scan(writer, place), limit + 1))
     following = found.pop()[0] if len(found) > limit else None
     if writer.get(tables.meta, meta_keys.META_UNKNOWN_LOOKBACKS) is not None:
+        # Earlier releases did not record which ticks of an outage their jobs need (rules/occurrences/outages.py).
         _note_needed_ticks(context, found)
         if following is None:
             writer.delete(tables.meta, meta_keys.META_UNKNOWN_LOOKBACKS)

@@ -1,4 +1,4 @@
-"""Applies Reclaim, which enforces retention by removing expired rows in bounded slices. From level 4 on.
+"""Applies Reclaim, which enforces retention by removing expired rows in bounded slices.
 
 Retention is a maximum age, a maximum number of executions for each job, or both. The cluster has a default, which a job
 may override. Reclaim reads only what is due, from three sources. Each has its own budget, so none can starve another:
@@ -48,7 +48,7 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
     """Examines about `limit` due rows of each source, and removes the expired ones. Raises InvalidField."""
     defaults, limit = defaults_of(command), max(1, min(command.limit, MAX_ROWS))
     _adopt_max_executions(context, defaults.executions)
-    removed = forget_keys(context, command, limit)
+    removed = _forget_keys(context, command, limit)
     removed += key_sets.remove_expired(context, limit)
     removed += generated_ids.remove_released(context, limit)
     removed += grants.forget_expired(context, context.now_ms - grants.KEPT_MS, limit)
@@ -72,7 +72,7 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
 
 def is_due(context: ApplyContext, settings: RetentionSettings | command_pb2.Reclaim, now_ms: int) -> bool:
     """Whether Reclaim has work. It reads only the first row of each source."""
-    if settings.executions != expiry.default_max_executions(context) or has_old_keys(context, settings, now_ms):
+    if settings.executions != expiry.default_max_executions(context) or _has_old_keys(context, settings, now_ms):
         return True
     if ran_ahead.find_old(context, now_ms, 1) or context.access.removable(now_ms - grants.KEPT_MS):
         return True
@@ -87,7 +87,7 @@ def is_due(context: ApplyContext, settings: RetentionSettings | command_pb2.Recl
     )
 
 
-def forget_keys(context: ApplyContext, command: command_pb2.Reclaim, limit: int) -> int:
+def _forget_keys(context: ApplyContext, command: command_pb2.Reclaim, limit: int) -> int:
     """Removes about `limit` expired keys and audit records, and returns their number."""
     removed = dedup.forget_expired(context, limit)
     if command.request_id_age_ms:
@@ -97,7 +97,7 @@ def forget_keys(context: ApplyContext, command: command_pb2.Reclaim, limit: int)
     return removed + audit.forget_old(context, command.audit_age_ms, command.audit_records, limit - removed)
 
 
-def has_old_keys(context: ApplyContext, settings: RetentionSettings | command_pb2.Reclaim, now_ms: int) -> bool:
+def _has_old_keys(context: ApplyContext, settings: RetentionSettings | command_pb2.Reclaim, now_ms: int) -> bool:
     """Whether a key or an audit record has expired."""
     expiry_ms, oldest_ms = dedup.next_expiry_ms(context), idempotency_keys.oldest_ms(context)
     return (

@@ -1,7 +1,5 @@
 """Applies RetryNow, which ends the backoff, the snooze or a step's pause of executions, and makes them ready."""
 
-from collections.abc import Callable, Sequence
-
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import sleeps
 from raftsched.model.errors import ExecutionNotFound, InvalidField, NoRetryWaiting
@@ -31,11 +29,7 @@ _NOT_WAITING_REASON = {
 }
 
 
-def apply_retry_now(
-    context: ApplyContext,
-    command: command_pb2.RetryNow,
-    make_ready: Callable[[ApplyContext, Sequence[int]], None] = retries.make_retries_ready,
-) -> Retried:
+def apply_retry_now(context: ApplyContext, command: command_pb2.RetryNow) -> Retried:
     """Retries one execution, or all of a job's executions that wait for a retry.
 
     A repeated idempotency key returns the first result. Raises InvalidField, ExecutionNotFound, JobNotFound or
@@ -57,7 +51,7 @@ def apply_retry_now(
         if pause := _suspending_wait(context, execution_key, execution_row):
             child_waits.end_pause(context, keys.unpack_id(execution_key), pause)
     executions = sorted(keys.unpack_id(execution_key) for execution_key, _ in waiting)
-    make_ready(context, executions)
+    retries.make_retries_ready(context, executions)
     if command.key:
         idempotency_keys.put(context, remembered, id_columns.pack_ids(executions), command.key)
     return Retried(executions)

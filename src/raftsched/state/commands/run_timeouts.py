@@ -1,7 +1,7 @@
 """Fails the attempts that have exceeded their run timeout. Tick (deadlines.py) finds the expired timeouts.
 
-From level 6 on, a timeout needs proof that the handler ran (`_proven`). A lease that never began is therefore only
-lost, which costs no attempt (rules/executions/failures.py).
+A timeout needs proof that the handler ran (`_proven`). A lease that never began is therefore only lost, which costs no
+attempt (rules/executions/failures.py).
 """
 
 import numpy as np
@@ -10,12 +10,7 @@ from raftsched.model.retry import RUN_TIMEOUT_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import LeaseEnded
-from raftsched.state.rules.executions import (
-    batch_failures,
-    failures,
-    lease_blocks,
-    stopping_handlers,
-)
+from raftsched.state.rules.executions import batch_failures, failures, lease_blocks, stopping_handlers
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.v1 import worker_pb2
@@ -48,14 +43,13 @@ def expire(context: ApplyContext, key: bytes) -> None:
     ]
     proven = _proven(context, context.sessions[session], over, timeout_ms, time_ms)
     if len(proven) < len(over):
-        _put_timer(context, context.now_ms + RECHECK_MS - report_grace_ms(context), session, token, value)
+        _put_timer(context, context.now_ms + RECHECK_MS - REPORT_GRACE_MS, session, token, value)
     if not (over := proven):
         return
-    awaited = {}
     awaited = stopping_handlers.end_leases(context, ExecutionBatch.of_rows(*zip(*over, strict=True)))
     error = f"run timeout of {timeout_ms} ms exceeded"
     failure = failures.Failure(0, time_ms, error, classes=(RUN_TIMEOUT_CLASS,))
-    ended = ExecutionBatch.of_rows(*zip(*sorted(over), strict=True)).changed(ended_ms=time_ms)
+    ended = ExecutionBatch.of_rows(*zip(*sorted(over), strict=True))
     ended = ended.changed(ended_ms=np.maximum(ended["started_ms"] + timeout_ms, time_ms))
     batch_failures.fail(context, ended, [error.encode()] * len(over), [failure] * len(over))
     # Few rows are written for a whole lease block, but each execution counts against the command's budget.
@@ -70,8 +64,7 @@ def _proven(
 ) -> list[tuple[bytes, bytes]]:
     """Returns those executions, as (key, row), that a heartbeat shows to have run too long.
 
-    The others may never have arrived, or their worker may have died in time. They then only lose their lease. Below
-    level 6, only a timeout that rules out a retry needs a heartbeat, and any heartbeat after `time_ms` will do.
+    The others may never have arrived, or their worker may have died in time. They then only lose their lease.
     """
     is_silent = session.renewed_ms < time_ms
     proven = (
@@ -107,7 +100,3 @@ def _put_timer(context: ApplyContext, again_ms: int, session: int, token: int, t
     while context.writer.get(table, key := keys.deadline(keys.RUN_TIMEOUT, again_ms, session, token)) is not None:
         again_ms += 1
     context.writer.put(table, key, timeout)
-
-
-def report_grace_ms(context: ApplyContext) -> int:
-    return REPORT_GRACE_MS

@@ -37,8 +37,7 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
     """
     # After an outage, the leader omits the ticks that are too old to catch up on. The one tick before that gap is
     # stored, and `ticks_ms` continues after the gap.
-    is_after_outage = bool(command.before_omitted_ms)
-    before_gap_ms = [command.before_omitted_ms] if is_after_outage else []
+    before_gap_ms = [command.before_omitted_ms] if command.before_omitted_ms else []
     check_ticks([*before_gap_ms, *command.ticks_ms], "ticks_ms", after_ms=command.after_ms)
     if command.omitted > keys.MAX_MS // limits.SECOND_MS:
         raise InvalidField(f"must be at most {keys.MAX_MS // limits.SECOND_MS:,} ticks", field="omitted")
@@ -50,7 +49,7 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
     table = context.ticks.rules.of(schedule.id)
     if table.is_final or table != tick_table(command.rules) or context.ticks.last(schedule.id) != command.after_ms:
         return Done()
-    if is_after_outage:
+    if before_gap_ms:
         if not command.ticks_ms or command.ticks_ms[0] > context.now_ms:
             # Only past ticks, those of an outage, may be omitted from the table. The clock has been set back since the
             # leader chose them, so some may now lie in the future. Ignore the command.
@@ -60,7 +59,7 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
     request_stamping(context, schedule)
     _stamp(context, schedule, STAMP_AT_ONCE)
     # Trimming is not worth trying right after an outage, when jobs still wait for old ticks.
-    if not is_after_outage:
+    if not before_gap_ms:
         trim(context, schedule)
     return Done()
 

@@ -49,8 +49,7 @@ def apply_open_session(context: ApplyContext, command: command_pb2.OpenSession) 
     _check_queues(command.queues)
     if not 1 <= command.ttl_ms <= limits.DAY_MS:
         raise InvalidField(f"must be 1–{limits.DAY_MS:,} ms", field="ttl_ms")
-    namespace = command.namespace
-    if len(namespace) > limits.NAMESPACE_MAX_LENGTH:
+    if len(namespace := command.namespace) > limits.NAMESPACE_MAX_LENGTH:
         raise InvalidField(f"must be at most {limits.NAMESPACE_MAX_LENGTH} characters", field="namespace")
     context.state.sessions += 1
     session = context.state.sessions
@@ -206,7 +205,7 @@ def apply_renew(context: ApplyContext, command: command_pb2.Renew) -> Renewed:
         context.circuit_rules.on_heartbeat(context, renewal.session, row.renewed_ms)
         # A heartbeat that arrives after a newer one has an outdated list of leases, so it revokes nothing.
         if renewal.sequence >= row.heartbeat:
-            crashed_with = _leases_at_crash(context, renewal.session) if _was_frozen(context, row) else 0
+            crashed_with = lease_blocks.count_leased(context, renewal.session) if _was_frozen(context, row) else 0
             leased_before_ms = context.now_ms - command.grant_timeout_ms
             _revoke_unlisted(context, renewal, leased_before_ms, budget, crashed_with)
             holders.on_heartbeat(context, renewal.session, renewal.held_tokens, leased_before_ms, budget)
@@ -222,7 +221,9 @@ def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = 
     session becomes absent instead if it has runs whose grace time has not passed.
     """
     lost: list[LeaseEnded] = []
-    row, crashed_with = context.sessions[session], _leases_at_crash(context, session) if crashed else 0
+    row = context.sessions[session]
+    # This number determines how many suspects may later share a worker; see model/suspicion.py.
+    crashed_with = lease_blocks.count_leased(context, session) if crashed else 0
     # The grace times of the runs that stay.
     kept_ms: set[int] = set()
     for key in lease_blocks.of_session(context, session):
@@ -269,14 +270,6 @@ def end_run_grace(context: ApplyContext, session: int) -> None:
     row = context.sessions[session]
     _write(context, session, row, replace(row, grace_ms=1, run_grace_ms=0))
     end(context, session, Budget(context.writer))
-
-
-def _leases_at_crash(context: ApplyContext, session: int) -> int:
-    """Returns how many executions the worker had leased when it crashed; 0 at level 1, which does not track suspects.
-
-    The number determines how many suspects may later share a worker; see model/suspicion.py.
-    """
-    return lease_blocks.count_leased(context, session)
 
 
 def _was_frozen(context: ApplyContext, row: rows.SessionRow) -> bool:

@@ -109,15 +109,6 @@ def is_due(context: ApplyContext) -> bool:
     return not marks.is_swept and context.writer.has_rows(context.tables.interned)
 
 
-def begin_level(context: ApplyContext) -> None:
-    """Lets a new cluster skip the sweep that follows the rise to level 2.
-
-    Level 1 has no Sweep, so an existing cluster may have garbage from it. A cluster without interned rows has none.
-    """
-    if not context.writer.has_rows(context.tables.interned):
-        context.catalog.marks.set_swept()
-
-
 def _advance(context: ApplyContext, position: SweepRow, work: _Slice) -> SweepRow | None:
     phase = _PHASES[position.phase]
     if phase.removes or not _is_all_marked(context):

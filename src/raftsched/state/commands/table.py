@@ -1,4 +1,4 @@
-"""Maps each command to the function that applies it. state/earlier/commands.py lists what earlier levels lack."""
+"""Maps each command to the function that applies it."""
 
 from __future__ import annotations
 
@@ -64,14 +64,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Result
 from raftsched.state.rules import expiry
-from raftsched.state.rules.children import (
-    cancelling,
-    counting,
-    journal,
-    signals,
-    spawning,
-    unjournaled_waits,
-)
+from raftsched.state.rules.children import cancelling, counting, journal, signals, spawning, unjournaled_waits
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.job_keys import holders, outdating, places
 from raftsched.state.rules.metrics import event_counters
@@ -154,7 +147,6 @@ APPLY: dict[str, Apply] = {
     "intern_profiles": apply_intern_profiles,
     "spawn_children": spawning.apply_spawn_children,
     "check_wait": unjournaled_waits.apply_check_wait,
-    "create_each": apply_create_each,
     "cancel_children": cancelling.apply_cancel_children,
     "cancel_jobs_by_key": apply_cancel_jobs_by_key,
     "signal_job": signals.apply_signal_job,
@@ -163,6 +155,7 @@ APPLY: dict[str, Apply] = {
     "claim_starts": apply_claim_starts,
     "set_session_queues": apply_set_session_queues,
     "lease_many": apply_lease_many,
+    "create_each": apply_create_each,
     "create_many": apply_create_many,
     "change_schedules": apply_change_schedules,
     "declare_tasks": apply_declare_tasks,

@@ -5,7 +5,7 @@ The job's overlap policy applies to that run, unless the command sets `ignore_ov
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateForbids, OverlapRefused
-from raftsched.model.limits import CONTENT_TYPE_MAX_LENGTH, REQUEST_ID_MAX_LENGTH, payload_max_bytes
+from raftsched.model.limits import CONTENT_TYPE_MAX_LENGTH, REQUEST_ID_MAX_LENGTH, PAYLOAD_MAX_BYTES
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Triggered
 from raftsched.state.rules import traces
@@ -29,13 +29,13 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
 
     Raises InvalidField, JobNotFound, IdempotencyConflict, JobStateForbids or OverlapRefused.
     """
-    if len(command.payload) > (max_bytes := payload_max_bytes(context.level)):
+    if len(command.payload) > (max_bytes := PAYLOAD_MAX_BYTES):
         raise InvalidField(f"is larger than {max_bytes} bytes", field="payload")
     if len(command.key) > REQUEST_ID_MAX_LENGTH:
         raise InvalidField(f"must be at most {REQUEST_ID_MAX_LENGTH} characters", field="request_id")
     remembered = keys.trigger(keys.pack_id(command.job), command.key)
     known = context.writer.get(context.tables.idempotency, remembered) if command.key else None
-    fingerprint = _fingerprint(context, command)
+    fingerprint = _fingerprint(command)
     if known is not None:
         before, execution, scheduled_for_ms, skipped = rows.TRIGGERED.unpack(known)
         if before != fingerprint:
@@ -94,7 +94,7 @@ def _profile_of_payload(context: ApplyContext, job_row: bytes, command: command_
     return payload_types.retyped(context, of_job, command.content_type)
 
 
-def _fingerprint(context: ApplyContext, command: command_pb2.TriggerJob) -> bytes:
+def _fingerprint(command: command_pb2.TriggerJob) -> bytes:
     flags = bytes((command.HasField("payload"), command.ignore_overlap, command.refuse_overlap))
     stated = [command.content_type.encode()] if command.is_type_stated else []
     return keys.digest_key((flags, command.payload, *stated))[: idempotency_keys.FINGERPRINT_BYTES]

@@ -133,7 +133,7 @@ def _pause_again(context: ApplyContext, packed_job: bytes) -> None:
     If that schedule has no tick, the job is COMPLETED again, and only its overlap queue and backfill can be paused.
     """
     job_row = job_table.get_all(context.writer, [packed_job])[0]
-    if pausing.is_pausable(context, job_row):
+    if pausing.is_pausable(job_row):
         pausing.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(packed_job)))
     else:
         completed_pause.pause_if_work_pending(context, packed_job, job_row)
@@ -144,7 +144,7 @@ def check_update(context: ApplyContext, command: command_pb2.UpdateJob) -> None:
     packed_job, job_row = job_lookup.find(context, command.job)
     digest = payloads.stored_digest(context.writer, context.tables.payloads, packed_job)
     payload = digest or _payload(context, packed_job, job_row)
-    if etag_of(id_gaps.in_force(context.writer), job_row, payload, _every_ms(context, job_row)) != command.etag:
+    if etag_of(id_gaps.read(context.writer), job_row, payload, _every_ms(context, job_row)) != command.etag:
         raise EtagMismatch(field="etag", job=str(command.job))
     if not command.HasField("settings"):
         return

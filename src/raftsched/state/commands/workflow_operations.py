@@ -71,7 +71,7 @@ def _apply_action(
     job, state = keys.unpack_id(packed_job), job_row[rows.JOB_STATE]
     if operation.action == command_pb2.WORKFLOW_ACTION_PAUSE:
         completed_pause.pause_if_work_pending(context, packed_job, job_row)
-        if pausing.is_pausable(context, job_row) or state in rows.PAUSED_STATES:
+        if pausing.is_pausable(job_row) or state in rows.PAUSED_STATES:
             pausing.pause_job(context, command_pb2.PauseJob(job=job, note=operation.note))
     elif operation.action == command_pb2.WORKFLOW_ACTION_RESUME:
         if state == rows.JOB_BLOCKED_PAUSED or (

@@ -58,7 +58,7 @@ def apply_change_workflow(context: ApplyContext, command: command_pb2.ChangeWork
             declarations.forget(context, declared_keys.key_of(declared))
     else:
         is_over = all(
-            job_row[rows.JOB_STATE] in _OVER and not pausing.is_pausable(context, job_row)
+            job_row[rows.JOB_STATE] in _OVER and not pausing.is_pausable(job_row)
             for job_row in _jobs(context, workflow).values()
         )
         if is_over and not earlier and command.action != command_pb2.WORKFLOW_ACTION_CANCEL:

@@ -1,4 +1,4 @@
-"""Applies WriteKeys, which puts and deletes dedup keys, and changes sets (rules/key_sets.py). From level 6 on.
+"""Applies WriteKeys, which puts and deletes dedup keys, and changes sets (rules/key_sets.py).
 
 No write stores a request id. Each row lists its recent writers instead (store/executions/recent_writers.py), so a late
 copy of a write cannot undo a later one. For the same reason, a deleted key leaves a tombstone: a row that is not
@@ -29,7 +29,7 @@ def apply_write_keys(context: ApplyContext, command: command_pb2.WriteKeys) -> K
         key_writes.check(call)
     writes = [(call, at, write) for call in command.calls for at, write in enumerate(call.writes)]
     names = {Name(call.namespace, write.key): at for call, at, write in writes if write.action in _OF_KEYS}
-    places = dict(zip(names, dedup_rows.places_of(context.writer, context.level, [*names]), strict=True))
+    places = dict(zip(names, dedup_rows.places_of(context.writer, [*names]), strict=True))
     stored = dedup_rows.read_without_results(context.writer, places.values())
     for name, at in names.items():
         try:

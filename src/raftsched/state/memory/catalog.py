@@ -25,8 +25,8 @@ __all__ = ["MOST_INTERNED", "Catalog", "Profile", "Schedule", "read_namespace"]
 
 # The most schedules, names or profile ids in each cache. A cache that grows beyond this is cleared.
 CACHE_ENTRIES = 50_000
-# The most profiles, names or schedules that can be stored at once; below level 5, that can ever be created. The bound
-# is lower than 2 ** 32 to leave ids for the names in limits, and for the command that crosses it.
+# The most profiles, names or schedules that can be stored at once. The bound is lower than 2 ** 32 to leave ids for
+# the names in limits, and for the command that crosses it.
 MOST_INTERNED = (1 << 32) - (1 << 24)
 
 
@@ -74,11 +74,7 @@ class Catalog(ProfileCache):
         self._state = state
         # The ids that the sweep in progress has found in use, and so will not remove.
         self.marks = SweepMarks(writer)
-        self.use_interner(Interner)
-        # The shortest retention age that any profile has set (0: none), and whether any profile limits the number of
-        # kept executions. Levels 1 to 3 use them to skip work.
-        value = writer.get(writer.tables.meta, meta_keys.META_RETENTION)
-        self.least_age_ms, self.counts_executions = rows.RETENTION.unpack(value) if value is not None else (0, 0)
+        self._interner = Interner(writer, state, self.marks, self._note_lanes)
         # Caches `namespace_named`, by the (kind, id) of the interned name.
         self._lane_namespaces: dict[tuple[int, int], str] = {}
         # Caches `intern_profiles`. It is cleared when any profile is removed.
@@ -91,9 +87,6 @@ class Catalog(ProfileCache):
         # By queue: the one lane that all its jobs have had, b"" if they have had several, or None if it has had no job.
         # It caches the rows `meta_keys.meta_sole_lane`.
         self._sole_lanes: dict[int, bytes | None] = {}
-
-    def use_interner(self, of_level: type[Interner]) -> None:
-        self._interner = of_level(self._writer, self._state, self.marks, self)
 
     def trim(self) -> None:
         super().trim()
@@ -141,10 +134,6 @@ class Catalog(ProfileCache):
             self._handler_names[handler] = name.decode()
         return self._handler_names[handler]
 
-    def namespace_of(self, lane: bytes) -> str:
-        """Returns the namespace of a lane, or "" for a lane from before lanes were split by namespace."""
-        return self.namespace_named(lane_keys.namespace_name(lane))
-
     def namespace_named(self, name: tuple[int, int]) -> str:
         """Like `read_namespace`, but cached."""
         if name not in self._lane_namespaces:
@@ -184,8 +173,7 @@ class Catalog(ProfileCache):
         # Each name has two rows.
         most_stored = max(entries(tables.profiles), entries(tables.interned) // 2)
         counts = most_stored, entries(tables.schedules) if schedules else 0
-        newest = self._state.profiles, self._state.schedules
-        if max(*counts, *newest) < MOST_INTERNED:
+        if max(counts) < MOST_INTERNED:
             return
         for is_known, field, given, count in (
             (self._interner.has_profile, "profiles", profiles, counts[0]),
@@ -214,25 +202,14 @@ class Catalog(ProfileCache):
             self._profile_ids.update(zip(unknown, self._interner.profiles(unknown), strict=True))
         return [*map(self._profile_ids.__getitem__, distinct)]
 
-    def note_lanes(self, queue: int, profile_ids: Sequence[int]) -> None:
+    def _note_lanes(self, queue: int, profile_ids: Sequence[int]) -> None:
         """Records whether the queue still has only one lane, given these new profiles."""
         for number in profile_ids:
             if (known := self._sole_lane(queue)) == b"":
                 return
-            end = lane_keys.LANE_BYTES
-            if known != (lane := self.by_id([number])[0].lane[lane_keys.QUEUE_BYTES : end]):
+            if known != (lane := self.by_id([number])[0].lane[lane_keys.QUEUE_BYTES : lane_keys.LANE_BYTES]):
                 self._sole_lanes[queue] = b"" if known else lane
                 self._writer.put(self._tables.meta, meta_keys.meta_sole_lane(queue), self._sole_lanes[queue] or b"")
-
-    def note_retention(self, message: command_pb2.Profile) -> None:
-        """Records the retention settings of a new profile."""
-        if not message.retention_age_ms and not message.retention_executions:
-            return
-        if message.retention_age_ms:
-            self.least_age_ms = min(self.least_age_ms or message.retention_age_ms, message.retention_age_ms)
-        self.counts_executions |= message.retention_executions > 0
-        row = rows.RETENTION.pack(self.least_age_ms, self.counts_executions)
-        self._writer.put(self._tables.meta, meta_keys.META_RETENTION, row)
 
     def intern_schedule(self, serialized: bytes) -> tuple[Schedule, bool]:
         """Returns the schedule for a valid serialized message, and whether this call has interned it."""
@@ -272,8 +249,8 @@ class Catalog(ProfileCache):
         """
         lane = self._sole_lane(queue)
         if lane and lane_keys.QUEUE_BYTES + len(lane) < lane_keys.LANE_BYTES:
-            # A row from before level 3 has only the lane's priority and tenant, so the queue's jobs may differ in
-            # handler or concurrency key. Assume that they do if the whole cluster has had a second handler, or any
+            # Rows that earlier releases wrote have only the lane's priority and tenant, so the queue's jobs may differ
+            # in handler or concurrency key. Assume that they do if the whole cluster has had a second handler, or any
             # concurrency key.
             handlers, concurrency_keys = (
                 int.from_bytes(self._writer.get(self._tables.meta, meta_keys.meta_interned(kind)) or b"")

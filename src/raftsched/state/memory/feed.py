@@ -117,9 +117,8 @@ class Feed:
         # The number of executions in its batches.
         self.batched_executions = 0
 
-    def begin(self, kept_after: int) -> None:
-        """Starts an empty feed. The changes up to the log index `kept_after` count as already dropped."""
-        self._kept_after, self._size_bytes = kept_after, 0
+    def begin(self) -> None:
+        """Stores the head of a new cluster's empty feed."""
         self._save()
 
     def executions(self, event_type: int, batch: ExecutionBatch) -> None:
@@ -170,9 +169,6 @@ class Feed:
         self.changes, self.batched_executions = [], 0
         self._writer.put(self._writer.tables.feed, keys.pack_id(index), row)
         self._size_bytes += len(row) + _ROW_OVERHEAD_BYTES
-        self._after_append()
-
-    def _after_append(self) -> None:
         if self._size_bytes > KEEP_BYTES:
             self._shrink_to(KEEP_BYTES - KEEP_BYTES // _DROPPED_PART)
         else:

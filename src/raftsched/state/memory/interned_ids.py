@@ -1,7 +1,7 @@
 """Chooses the 4-byte ids of new interned rows.
 
-Each kind of row takes its ids in ascending order. From level 5 on, they wrap around and skip those that are still in
-use, so an id that the sweep has freed can later mean another value. Earlier levels refuse new rows before that.
+Each kind of row takes its ids in ascending order. They wrap around and skip those that are still in use, so an id that
+the sweep has freed can later mean another value.
 """
 
 from collections.abc import Callable, Sequence

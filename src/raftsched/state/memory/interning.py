@@ -3,7 +3,6 @@
 from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
 from itertools import compress, filterfalse
-from typing import Protocol
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.memory.interned_ids import free_ids
@@ -21,28 +20,22 @@ _CACHED_SETTINGS = 10_000
 
 # Returns the ids of some values of one kind.
 _IdsOf = Callable[[int, Sequence[bytes]], list[int]]
-
-
-class Listener(Protocol):
-    """Keeps the stored summaries of all profiles up to date."""
-
-    def note_retention(self, message: command_pb2.Profile) -> None: ...
-
-    def note_lanes(self, queue: int, profile_ids: Sequence[int]) -> None: ...
+# Gets a queue's id, and the ids of its new profiles.
+_OnNew = Callable[[int, Sequence[int]], None]
 
 
 class Interner:
-    """Interns for the catalog. state/earlier/ has a subclass for levels 1 to 3.
+    """Interns for the catalog.
 
     Invariant: while a sweep is in progress, every id that interning returns is marked, so the sweep keeps it.
     """
 
-    def __init__(self, writer: Writer, state: meta_rows.StateRow, marks: SweepMarks, listener: Listener) -> None:
+    def __init__(self, writer: Writer, state: meta_rows.StateRow, marks: SweepMarks, on_new: _OnNew) -> None:
         self._writer = writer
         self._tables = writer.tables
         self._state = state
         self._marks = marks
-        self._listener = listener
+        self._on_new = on_new
         # Caches the ids of interned settings by their serialized form, and their queues by those ids.
         self._settings_ids: dict[bytes, int] = {}
         self._queues: dict[int, int] = {}
@@ -76,7 +69,7 @@ class Interner:
         if self._are_narrow:
             numbers = self._narrow_profiles(distinct)
         else:
-            # A profile from an earlier level keeps its id, so that a job's unchanged settings still compare equal.
+            # Earlier releases wrote whole rows. Those keep their ids, so that a job's unchanged settings compare equal.
             found = self._writer.get_each(self._tables.profile_ids, map(keys.content, distinct))
             others = [serialized for serialized, key in zip(distinct, found, strict=True) if key is None]
             narrow = iter(self._narrow_profiles(others) if others else ())
@@ -117,7 +110,7 @@ class Interner:
             if settings not in self._queues:
                 settings_row = profile_rows.interned_value(self._writer, keys.SETTINGS, settings)
                 _, self._queues[settings], _ = profile_rows.SETTINGS.unpack_from(settings_row)
-            self._listener.note_lanes(self._queues[settings], alike)
+            self._on_new(self._queues[settings], alike)
 
     def _narrow_rows(self, serialized: Sequence[bytes], ids_of: _IdsOf, settings_ids: dict[bytes, int]) -> list[bytes]:
         """`settings_ids` has the settings that need no lookup. The others are added to it."""

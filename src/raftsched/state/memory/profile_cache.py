@@ -127,7 +127,7 @@ class ProfileCache:
     def _read_columns(self, profile_ids: Ints) -> Records:
         found = self._writer.get_all(self._tables.profiles, profile_ids.astype(_STORED_ID).view("V4").tolist())
         if len(joined := b"".join(found)) > profile_rows.NARROW.size * len(found):
-            # Some are *whole* rows of levels 1 to 3, which have a copy of the settings instead of their id.
+            # Some are *whole* rows that earlier releases wrote, with a copy of the settings instead of their id.
             stored = [profile_rows.resolve(self._writer, row) for row in found]
             decoded = self._settings.numbers([one.settings_row for one in stored])
             fields = [(one.concurrency_key, one.tenant, number) for one, number in zip(stored, decoded, strict=True)]

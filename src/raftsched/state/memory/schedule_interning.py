@@ -57,17 +57,14 @@ class ScheduleInterner:
             if not schedule.every_ms:
                 if not users_before:
                     ticks_ms, rules = list(new.ticks_ms), tick_table(new.rules, is_final=new.final)
-                    if not (may_reuse and self._reuse(schedule, ticks_ms, rules, now_ms)):
+                    if not (may_reuse and self._ticks.reuse(schedule, ticks_ms, rules, now_ms)):
                         self._ticks.replace(schedule, ticks_ms, rules)
                 first_tick_ms = self._ticks.timetable(schedule).after(now_ms)
             pending.append(InternedSchedule(schedule, first_tick_ms, count))
         return pending
 
-    def _reuse(self, schedule: Schedule, ticks_ms: list[int], rules: meta_rows.TickTableRow, now_ms: int, /) -> bool:
-        return self._ticks.reuse(schedule, ticks_ms, rules, now_ms)
-
     def _add_new(
-        self, command: command_pb2.CreateJobs, counts: Counter[int], now_ms: int, /
+        self, command: command_pb2.CreateJobs, counts: Counter[int], now_ms: int
     ) -> dict[int, InternedSchedule]:
         """Stores the schedules that are not interned yet as one batch. Returns them by their one-based positions."""
         asked, positions = command.schedules, dict[bytes, int]()

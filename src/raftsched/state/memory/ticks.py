@@ -114,8 +114,8 @@ class TickTables:
         is_known = self._writer.get(self._tables.meta, meta_keys.META_UNKNOWN_LOOKBACKS) is None
         pin_ms = next((pin_ms for pin_ms in self._pins_ms(number) if pin_ms > last_ms), keys.MAX_MS)
         if not is_known and any(with_prefix(self._writer, self._tables.awaiting_ticks, keys.pack_small_id(number))):
-            # A job from before level 4 may have started at any time after the table's end. No pin (see `pin`) marks
-            # that time yet, so the leader must omit no tick.
+            # Earlier releases wrote jobs without a pin (see `pin`), which may have started at any time after the
+            # table's end. Until they have theirs, the leader must omit no tick.
             pin_ms = last_ms
         return ScheduleNeed(
             number,

@@ -52,8 +52,8 @@ def channels_with_messages(view: View) -> list[str]:
 def channel_health(view: View, name: str) -> ChannelHealth:
     """Returns whether deliveries to a channel currently succeed.
 
-    A cluster at level 2 does not store a channel's health. It is then derived from the attempts of the newest
-    deliveries and of the oldest pending ones, and the `failures` count is left unset.
+    Earlier releases stored deliveries without their channel's health. It is then derived from the attempts of the
+    newest deliveries and of the oldest pending ones, and the `failures` count is left unset.
     """
     if value := view.get(view.tables.alerts, alert_rows.health(name)):
         return ChannelHealth.FromString(value)

@@ -147,7 +147,7 @@ def retirement(view: View, job: int) -> audit_pb2.AuditRecord | None:
 
 
 def jobs_with_name(view: View, namespace: str, name: str) -> set[int]:
-    """Returns the ids of the jobs that have had this name, according to its newest records. Needs level 3."""
+    """Returns the ids of the jobs that have had this name, according to its newest records."""
     found = islice(_linked(view, audit_rows.name_subject(namespace, name), keys.MAX_ID), _NAME_RECORDS)
     job_ids = set()
     for key, row in found:

@@ -138,7 +138,7 @@ def _applies_to_completed(view: View, kind: int, job: int, job_row: bytes) -> tu
 
 
 def _has_pending_runs(view: View, job: int) -> bool:
-    """Whether the job has an occurrence in its overlap queue or, from level 3 on, a running backfill."""
+    """Whether the job has an occurrence in its overlap queue, or a running backfill."""
     if any(keys_with_prefix(view.cursor(view.tables.extras), keys.extra(keys.pack_id(job), keys.EXTRA_WAITING))):
         return True
     return running_backfill(view, job) is not None
@@ -148,7 +148,7 @@ def _has_unfinished(view: View, job: int, job_row: bytes) -> tuple[bool, int]:
     """Whether the job has an unfinished execution or pending runs. Also returns the number of executions read.
 
     Like CancelJob, it reads only the newest execution, or up to HISTORY_SEARCH_MAX if older ones may be unfinished.
-    From level 4 on, both assume that a longer history has an unfinished execution.
+    Both assume that a longer history has an unfinished execution.
     """
     packed_job = keys.pack_id(job)
     if any(with_prefix(view, view.tables.unfinished, packed_job)) or _has_pending_runs(view, job):

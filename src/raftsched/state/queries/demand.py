@@ -94,7 +94,7 @@ def recent_slots(view: View, queues: Queues, names: Iterable[str], now_ms: int) 
             continue
         stored = (view.get(view.tables.queue_history, history_rows.figures_key(one, name)) for one in buckets)
         figures = reduce(Figures.plus, map(Figures.unpack, stored))
-        # Leases reach the history some seconds late, and the earliest levels have no history.
+        # Leases reach the history some seconds late.
         if any(figures) or queues.rates(name, now_ms)[Flow.LEASED]:
             # An attempt counts in the bucket in which it ends, so it may have begun long before the first bucket.
             means.append(figures.duration_sum_ms / max(1, now_ms - first_ms + figures.longest_duration_ms))

@@ -50,7 +50,7 @@ class ExecutionRecord:
     journal: execution_pb2.JournalSummary | None = None
     superseded_reason: str = ""
     job_key: str = ""
-    # Differs from `failure.id` for an execution from before level 6.
+    # Differs from `failure.id` for an execution that an earlier release has grouped; see `own_group_id`.
     failure_group_id: str = ""
 
 

@@ -18,53 +18,40 @@ from raftsched.store.environment import View
 from raftsched.store.executions.failures import Failure, failure_of
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import is_recurring
-from raftsched.store.jobs.shell_commands import PAYLOAD_BYTES, command_in, command_of_job, has_input, payload_digest
+from raftsched.store.jobs.shell_commands import PAYLOAD_BYTES, command_in, command_of_job, payload_digest
 from raftsched.store.jobs.step_names import step_name
 from raftsched.store.meta import meta_keys
 
 
 class Grouper:
-    """Groups the failures of one view by the rules of its level.
+    """Groups the failures of one view.
 
     A group can be replayed as a whole, so it must not have two different crontab lines. A line is grouped by its whole
-    payload, on all hosts. At level 7, ids must be known to nodes of 0.7.0. There a line is grouped by its command, or
-    else by its job, under the id of level 6: if it has a standard input, and for a silent exit. Only the minor failures
-    share one group, whose replay is refused unless it names a job.
+    payload, on all hosts. Only the minor failures share one group, whose replay is refused unless it names a job.
     """
 
     def __init__(self, view: View) -> None:
         self._view = view
-        self._has_tasks = True
-        self._has_lines = True
-        self._has_payloads = True
 
     def group(self, execution: int, execution_row: bytes, failure: Failure) -> FailureGroup:
-        if not self._has_tasks:
-            return earlier_group_of(failure.error_class, failure.error)
-        task = self._task(execution, execution_row, has_lines=self._has_lines)
+        task = self._task(execution, execution_row, has_lines=True)
         if task.source != "line":
             return group_of(task, failure.error_class, failure.error)
-        command, job = task.name, rows.number_at(execution_row, rows.EXECUTION_JOB)
-        if is_minor(command, failure.error):
+        if is_minor(task.name, failure.error):
             return minor_group(task.namespace)
-        if self._has_payloads:
-            task = task._replace(variant=payload_digest(self._view, job))
-        elif has_input(self._view, job) or is_silent_exit(command, failure.error):
-            task = self._task(execution, execution_row, has_lines=False)
+        task = task._replace(variant=payload_digest(self._view, rows.number_at(execution_row, rows.EXECUTION_JOB)))
         return group_of(task, failure.error_class, failure.error)
 
     def is_in(self, group: str, execution: int, execution_row: bytes, failure: Failure) -> bool:
-        """An id from an earlier level keeps its meaning, because a bulk action or a script may still have it."""
+        """The ids of earlier releases keep their meaning, because a stored bulk action may still have one."""
         if self.group(execution, execution_row, failure).id == group:
             return True
-        if not self._has_tasks:
-            return False
-        of_level_6 = group_of(self._task(execution, execution_row, has_lines=False), failure.error_class, failure.error)
-        if group in (of_level_6.id, earlier_group_of(failure.error_class, failure.error).id):
+        of_job = group_of(self._task(execution, execution_row, has_lines=False), failure.error_class, failure.error)
+        if group in (of_job.id, earlier_group_of(failure.error_class, failure.error).id):
             return True
-        return self._has_lines and group == self._id_of_line_in_0_7(execution, execution_row, failure)
+        return group == self._id_by_command(execution, execution_row, failure)
 
-    def _id_of_line_in_0_7(self, execution: int, execution_row: bytes, failure: Failure) -> str | None:
+    def _id_by_command(self, execution: int, execution_row: bytes, failure: Failure) -> str | None:
         task = self._task(execution, execution_row, has_lines=True)
         if task.source != "line":
             return None
@@ -101,7 +88,7 @@ def failure_group_of(view: View, execution: int, execution_row: bytes) -> Failur
 
 
 def own_group_id(view: View, execution: int, execution_row: bytes, group: FailureGroup) -> str:
-    """Returns Execution.failure_group. An execution from before level 6 keeps the id that programs have seen."""
+    """Returns Execution.failure_group. One that an earlier release grouped by its error alone keeps that id."""
     last_earlier = int.from_bytes(view.get(view.tables.meta, meta_keys.META_LAST_EXECUTION_OF_LEVEL_5) or b"")
     if execution <= last_earlier and (failure := failure_of(view, execution, execution_row)):
         return earlier_group_of(failure.error_class, failure.error).id

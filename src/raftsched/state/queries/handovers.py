@@ -22,7 +22,8 @@ from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table
 from raftsched.v1 import job_pb2
 
-# A worker of 0.7.0 names no retry. The search for its retries stops after this much work, in roughly microseconds.
+# Handovers that earlier releases wrote name no retry. The search for those stops after this much work, in roughly
+# microseconds.
 MAX_SEARCH_WORK = 60_000
 _UNFINISHED = (job_pb2.JOB_STATE_SCHEDULED, job_pb2.JOB_STATE_ACTIVE, job_pb2.JOB_STATE_PAUSED)
 
@@ -43,7 +44,7 @@ def is_handover(execution_row: bytes) -> bool:
 
 
 def retry_job_of(view: View, execution: int) -> int:
-    """Returns the job that a handover names as its retry. It is 0 for a requeue, and for a worker of 0.7.0."""
+    """Returns the job that a handover names as its retry. It is 0 for a requeue, and if it names none."""
     progress = last_progress(view, execution)
     return celery_tasks.retry_job_in(progress.message) if progress else 0
 

@@ -53,7 +53,7 @@ class HistorySurvey:
         self.strata = 0
         shared_bytes = table_bytes(view, *(getattr(view.tables, name) for name in _SHARED_TABLES))
         self._shared_bytes = min(shared_bytes // max(1, stored, job_table.count(view)), _MOST_SHARED_BYTES)
-        self.sizes = {one: StageSize() for one in (STAGES)}
+        self.sizes = {one: StageSize() for one in STAGES}
 
     def advance(self, view: View) -> bool:
         """Samples the next strata. Returns whether `sizes` is complete."""

@@ -126,7 +126,7 @@ def get_listed_job(view: View, job: int) -> ListedJob | None:
 def get_whole_job(view: View, job: int) -> WholeJob | None:
     if (job_row := job_table.get(view, keys.pack_id(job))) is None:
         return None
-    record = _with_etag(view, _record(WholeJob, view, job, job_row), job_row, id_gaps.in_force(view))
+    record = _with_etag(view, _record(WholeJob, view, job, job_row), job_row, id_gaps.read(view))
     record.payload = record.small_payload or _payload(view, record)
     return record
 
@@ -245,7 +245,7 @@ def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
 
 
 def listed_record(view: View, job: int, job_row: bytes) -> ListedJob:
-    return _with_etag(view, _record(ListedJob, view, job, job_row), job_row, id_gaps.in_force(view))
+    return _with_etag(view, _record(ListedJob, view, job, job_row), job_row, id_gaps.read(view))
 
 
 def _with_etag(view: View, record: _Listed, job_row: bytes, gaps: list[id_gaps.Gap], payload: bytes = b"") -> _Listed:

@@ -23,7 +23,7 @@ class ChangedKeys(NamedTuple):
 def changed_keys(view: View, seen: Mapping[Name, int]) -> ChangedKeys:
     """Returns the keys whose versions differ from those in `seen`, in that order. Reads no other key's value."""
     state, size_bytes = view.state(), 0
-    places = dedup_rows.places_of(view, level_of(view), [*seen])
+    places = dedup_rows.places_of(view, [*seen])
     found = dedup_rows.read_without_results(view, places)
     present = {place: row for place, row in found.items() if _has_value(row, state.now_ms)}
     response = GetKeysResponse(index=state.applied_index)

@@ -21,8 +21,8 @@ _KINDS = {
     int(limit_pb2.LIMIT_SCOPE_HANDLER): keys.HANDLER,
 }
 _NOT_THE_DEFAULT = (
-    "The limit of the tenant * was put below level 4, so it limits only a tenant with that very name. If it is put "
-    "again at level 4, it limits every tenant that has no limit of its own. Do that with `raftsched limit put`, or run "
+    "An earlier release stored the limit of the tenant *, so it limits only a tenant with that very name. If it is "
+    "put again, it limits every tenant that has no limit of its own. Do that with `raftsched limit put`, or run "
     "`raftsched limit delete tenant '*'`."
 )
 
@@ -43,7 +43,7 @@ class LimitRecord:
 
 
 def limit_warning(view: View) -> str:
-    """Returns a warning if the tenant `*` has a limit from below level 4, and otherwise ""."""
+    """Returns a warning if the tenant `*` has a limit that is not the default for all tenants, and otherwise ""."""
     value = view.get(view.tables.limits, DEFAULT_KEY)
     return _NOT_THE_DEFAULT if value and not limit_rows.LimitRow.unpack(value).is_default else ""
 

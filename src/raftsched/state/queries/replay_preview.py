@@ -80,7 +80,7 @@ def has_new_payload(view: View, record: ExecutionRecord, journal: StoredJournal)
 def _next_digest(view: View, record: ExecutionRecord, journal: StoredJournal) -> bytes:
     """Returns the hash of the payload that a replay would get. A trigger's payload is kept."""
     (execution_row,) = ExecutionReader(view).get_all([keys.pack_id(record.id)])
-    is_kept = keeps_payload(level_of(view), execution_row)
+    is_kept = keeps_payload(execution_row)
     return journal.payload_digest if is_kept else signal_rows.job_digest(view, record.row.job)
 
 

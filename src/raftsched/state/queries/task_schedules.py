@@ -73,7 +73,7 @@ def is_registered(view: View, namespace: str, schedule: TaskSchedule) -> bool:
         return False
     job_row = job_table.get(view, keys.pack_id(declared.id))
     exists = job_row is not None and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED
-    # A release before 0.5.0 has recorded no definition.
+    # Rows that earlier releases wrote may have no definition.
     return declared.task_definition in (b"", schedule.definition) and (exists or schedule.is_finite)
 
 
@@ -207,7 +207,7 @@ class Decision:
         return job if is_waiting or dormancy.is_dormant(self._view, declared.id) else None
 
     def _may_be_undeclared(self, declared: Declaration, job: JobRecord) -> bool:
-        """Whether a worker that has declared nothing, such as one of 0.4.0, may have the schedule.
+        """Whether a worker that has declared nothing may have the schedule.
 
         A worker that accepts any handler counts only for a job that an earlier release has written. Otherwise a
         general-purpose worker would keep every schedule of its queues.

@@ -1,4 +1,4 @@
-"""Applies ChangeSchedules, which saves, pauses and removes named schedules. From level 7 on.
+"""Applies ChangeSchedules, which saves, pauses and removes named schedules.
 
 store/jobs/schedule_records.py says what a named schedule is. The state machine itself compares each save with the
 stored job, so a change costs one command and needs no plan that could be out of date.

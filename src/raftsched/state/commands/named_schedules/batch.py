@@ -66,15 +66,13 @@ class _Edit(NamedTuple):
     job: int
 
 
-def apply_change_schedules(
-    context: ApplyContext, command: command_pb2.ChangeSchedules, rules: saving.Rules = saving.RULES
-) -> SchedulesChanged:
+def apply_change_schedules(context: ApplyContext, command: command_pb2.ChangeSchedules) -> SchedulesChanged:
     """Raises InvalidField only if the command is malformed, or names a missing calendar."""
     requests = command.requests[:]
     edits = _checked_edits(context, requests, command.edits[:])
     checked = check_create(context, command.jobs) if command.HasField("jobs") else None
     _check_jobs(edits, checked)
-    batch, remaining = _Batch(context, command, edits, checked, rules), iter(edits)
+    batch, remaining = _Batch(context, command, edits, checked), iter(edits)
     outcomes = [batch.apply(request, [*islice(remaining, request.count)]) for request in requests]
     batch.finish()
     return SchedulesChanged(outcomes)
@@ -135,9 +133,7 @@ class _Batch:
         command: command_pb2.ChangeSchedules,
         edits: list[_Edit],
         saves: CheckedJobs | None,
-        rules: saving.Rules,
     ) -> None:
-        self._rules = rules
         self._context, self._saves, self._refuses_new = context, saves, command.refuses_new
         self._budget, self._reserved_tokens = Budget(context.writer, _BUDGET_ROWS), len(command.requests) + _EDIT_TOKENS
         self._is_spent = False
@@ -182,7 +178,7 @@ class _Batch:
             return None
         self._context.catalog.marks.note_reference_dropped()
         if len(row) < rows.SCHEDULES_CHANGED.size:
-            # Below level 7, an Ensure has made this change. Its fingerprint cannot be compared.
+            # Earlier releases made such a change with an Ensure, whose shorter row has no comparable fingerprint.
             return ScheduleOutcome(bytearray((True,)))
         fingerprint, count = rows.SCHEDULES_CHANGED.unpack_from(row)
         if fingerprint != request.fingerprint:
@@ -290,7 +286,7 @@ class _Batch:
             outcome.leased += saving.stop_paused(context, packed_job)
         if wanted:
             save = saving.Save(packed_job, job_table.get_existing(context.writer, packed_job), before, wanted)
-            if saving.save(context, save, self._rules, outcome):
+            if saving.save(context, save, outcome):
                 self._record(edit, "job.update", packed_job)
         return True
 

@@ -1,8 +1,8 @@
 """Counts a named schedule's runs for `max_runs`, and completes the schedule at that limit.
 
-A *course* is the runs that share one count. From level 8 on, it begins when a limit is first set, and lasts through
-every edit, even one that lifts the limit for a while. Only a changed, future start on a finished schedule begins
-another course. A removal does so too, because the name then gets a new job.
+A *course* is the runs that share one count. It begins when a limit is first set, and lasts through every edit, even one
+that lifts the limit for a while. Only a changed, future start on a finished schedule begins another course. A removal
+does so too, because the name then gets a new job.
 """
 
 from raftsched.internal.v1 import command_pb2
@@ -20,8 +20,7 @@ _COUNTS_RUNS = command_pb2.Profile(counts_runs=True).SerializeToString()
 def has_course(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
     """Whether the job's count outlasts its edits."""
     namespace, name = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace, rows.job_name(job_row)
-    is_kept = bool(name)
-    return is_kept and schedule_records.is_saved_by_name(context.writer, packed_job, namespace, name)
+    return bool(name) and schedule_records.is_saved_by_name(context.writer, packed_job, namespace, name)
 
 
 def next_profile(context: ApplyContext, job_row: bytes, wanted: Profile) -> Profile:

@@ -1,4 +1,4 @@
-"""Finds the date of a named schedule's last run. From level 8 on, a past date runs only if it is later than that.
+"""Finds the date of a named schedule's last run. A past date runs only if it is later than that.
 
 Only scheduled runs count, and of those none that was cancelled: if a postponement is undone, the work is still to do.
 Retention removes executions, so each change of the timing stores the date in EXTRA_LAST_RUN_DATE. The job's row
@@ -29,7 +29,7 @@ def date_ms(context: ApplyContext, packed_job: bytes, job_row: bytes) -> int:
         execution_key = execution_row[rows.EXECUTION_PREVIOUS]
     stored = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_LAST_RUN_DATE))
     if stored is None:
-        # If an earlier level has changed the timing, only the time of that change is known.
+        # When earlier releases changed the timing, they stored only the time of that change.
         stored = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_SCHEDULED_SINCE))
     passed_ms = _last_passed_ms(context, job_row)
     is_cancelled_date = job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE and passed_ms in cancelled_ms

@@ -1,4 +1,4 @@
-"""Moves the waiting executions of a named schedule to its new queue. From level 8 on.
+"""Moves the waiting executions of a named schedule to its new queue.
 
 The update itself moves the newest ones. If there may be more, a REROUTING timer searches the job's history in bounded
 slices of Tick, the leader's timer command. Such a timer is always due.
@@ -11,19 +11,14 @@ from raftsched.state.rules.executions import current_handler, unfinished
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
 from raftsched.store.cursors import rows_beyond
-from raftsched.store.jobs import job_table, schedule_records
+from raftsched.store.jobs import job_table
 from raftsched.store.jobs import names as job_names
 
 # The most executions or jobs that one slice reads. It passes over this many times as many names of other jobs.
 SLICE_ROWS, _NAMES_PER_ROW = 500, 20
-# The placeholder job id of one special timer, which searches all schedules for executions that level 7 has left in a
-# former queue.
+# The placeholder job id of one special timer, which the conversion of an earlier release's state sets. It searches all
+# schedules for executions that were left in a former queue.
 _ALL_SCHEDULES = 0
-
-
-def begin_level(context: ApplyContext) -> None:
-    if schedule_records.any_exists(context.writer):
-        _set_timer(context, _ALL_SCHEDULES, b"")
 
 
 def move_runs(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:

@@ -8,7 +8,6 @@ Saving repeats no past run:
 * A schedule keeps its count for `max_runs` (courses.py). If it has finished, a higher limit lets it continue.
 """
 
-from collections.abc import Callable
 from typing import NamedTuple
 
 from raftsched.common.schedule_owners import is_named_schedule
@@ -65,17 +64,6 @@ class Save(NamedTuple):
     job_row: bytes
     before: ScheduleRecord
     wanted: Wanted
-
-
-class Rules(NamedTuple):
-    """The decisions about a save that differ between the levels."""
-
-    # Whether a finished schedule gets its timing anew, even if that is unchanged.
-    restarts: Callable[[ApplyContext, Save], bool]
-    # Whether a finished schedule that gets a timing counts its runs from zero.
-    begins_course: Callable[[ApplyContext, Save], bool]
-    # Whether a new single date does not run.
-    is_stale: Callable[[ApplyContext, Save], bool]
 
 
 def check_adoptable(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
@@ -163,22 +151,22 @@ def is_outdated(context: ApplyContext, packed_job: bytes, job_row: bytes, wanted
     return bool(dates_ms) and min(dates_ms) < wanted.due_ms <= last_run.date_ms(context, packed_job, job_row)
 
 
-def save(context: ApplyContext, one: Save, rules: Rules, outcome: ScheduleOutcome) -> bool:
+def save(context: ApplyContext, one: Save, outcome: ScheduleOutcome) -> bool:
     """Makes the job equal to the wanted one, and returns whether they differed."""
     packed_job, job_row, before, wanted = one
     command = _update_of(packed_job, job_row, wanted)
     if _changes_payload(context, packed_job, wanted):
         command.changes_payload, command.settings.jobs[0].payload = True, wanted.payload
-    stored, new = stored_schedule(context, job_row), wanted.new_schedule
+    stored, new = _stored_schedule(context, job_row), wanted.new_schedule
     moves = stored is not None and new is not None and _moves_interval(context, job_row, wanted, before)
     command.changes_schedule = stored != new or (
-        moves or rules.restarts(context, one) if new else _moves_date(job_row, wanted, before)
+        moves or _restarts(context, one) if new else _moves_date(job_row, wanted, before)
     )
     if not (command.changes_schedule or command.changes_payload or _changes_settings(context, job_row, wanted)):
         return False
-    is_stale = new is None and command.changes_schedule and rules.is_stale(context, one)
+    is_stale = new is None and command.changes_schedule and _is_stale(context, one)
     if command.changes_schedule:
-        command.begins_course = rules.begins_course(context, one)
+        command.begins_course = _begins_course(context, one)
         keeps_phase = stored and new and stored.every_ms == new.every_ms and not (moves or _is_absolute(wanted.start))
         _set_timing(command, wanted, rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) if keeps_phase else wanted.due_ms)
         if not is_stale:
@@ -210,10 +198,11 @@ def _end_former_date(context: ApplyContext, one: Save) -> list[CancelNeedsWorker
 
 
 def _restarts(context: ApplyContext, one: Save) -> bool:
+    """Whether a finished schedule gets its timing anew, even if that is unchanged."""
     # An update may have raised the limit already, which by itself restarts no job.
     is_updated = one.before.was_moved and one.job_row[rows.JOB_STATE] == rows.JOB_COMPLETED
     has_runs_left = courses.has_runs_left(context, one.packed_job, one.wanted.profile.message.max_runs)
-    return (has_runs_left and (is_updated or raises_limit(context, one))) or _begins_course(context, one)
+    return (has_runs_left and (is_updated or _raises_limit(context, one))) or _begins_course(context, one)
 
 
 def _begins_course(context: ApplyContext, one: Save) -> bool:
@@ -223,23 +212,21 @@ def _begins_course(context: ApplyContext, one: Save) -> bool:
         return False
     if new.every_ms:
         return bool(wanted.start) and wanted.due_ms > context.now_ms - wanted.age_ms
-    stored = stored_schedule(context, one.job_row)
+    stored = _stored_schedule(context, one.job_row)
     return new.start_ms > context.now_ms - wanted.age_ms and not (stored and stored.start_ms == new.start_ms)
 
 
 def _is_stale(context: ApplyContext, one: Save) -> bool:
+    """Whether a new single date does not run."""
     last_ms = last_run.date_ms(context, one.packed_job, one.job_row)
     return bool(last_ms) and one.wanted.due_ms <= min(context.now_ms, last_ms)
-
-
-RULES = Rules(_restarts, _begins_course, _is_stale)
 
 
 def _is_used(context: ApplyContext, schedule_key: bytes) -> bool:
     return any(rows.SCHEDULE.unpack_from(context.writer.get(context.tables.schedules, schedule_key) or b""))
 
 
-def stored_schedule(context: ApplyContext, job_row: bytes) -> command_pb2.Schedule | None:
+def _stored_schedule(context: ApplyContext, job_row: bytes) -> command_pb2.Schedule | None:
     key = job_row[rows.JOB_SCHEDULE]
     return context.catalog.schedule(key).message if key != rows.NO_SCHEDULE else None
 
@@ -302,7 +289,7 @@ def _is_absolute(asked_time: str) -> bool:
     return asked_time[:1] not in ("", "+")
 
 
-def raises_limit(context: ApplyContext, one: Save) -> bool:
+def _raises_limit(context: ApplyContext, one: Save) -> bool:
     """Whether the save raises or removes the `max_runs` of a finished schedule."""
     limit = context.catalog.profile(one.job_row[rows.JOB_PROFILE]).message.max_runs
     is_raised = bool(limit) and not 0 < one.wanted.profile.message.max_runs <= limit

@@ -4,8 +4,8 @@ After a removal or a pause, no execution gets another attempt; see cancelled_bac
 so does a flow that has begun. A removed job is pruned, and is cancelled after them. Until then they count against the
 overlap policy of a new schedule with that name.
 
-From level 8 on, a new single date ends the former date's run in the same way, unless that run is the save's *author*:
-its handler has saved the next date of a chain.
+A new single date ends the former date's run in the same way, unless that run is the save's *author*: its handler has
+saved the next date of a chain.
 
 Each function returns the leased executions, which only their workers can keep from starting.
 """

@@ -9,7 +9,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from itertools import islice
 
-from raftsched.model import levels
 from raftsched.state.commands.rewind import jobs, timers
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import key_sets
@@ -34,13 +33,12 @@ class _Phase:
     table: str
     repair: Callable[[ApplyContext, bytes, bytes], bool | None]
     prefix: bytes = b""
-    # The first level that has this phase. Phases of later levels come last.
-    level: int = levels.CLOCK_REWIND
     # False if the values may be large. `repair` then gets an empty one, and reads what it needs.
     reads_values: bool = True
 
 
-# Small tables come first. Schedules must be repaired before jobs, which look up their ticks.
+# Small tables come first. Schedules must be repaired before jobs, which look up their ticks. The stored position
+# refers to a phase by its index, so new phases come last.
 _PHASES = (
     _Phase("deadlines", timers.repair_session, bytes((keys.SESSION_EXPIRY,))),
     _Phase("leases", timers.repair_lease),
@@ -51,10 +49,10 @@ _PHASES = (
     _Phase("due", timers.repair_retry),
     _Phase("jobs", jobs.repair_job),
     _Phase("dedup", timers.repair_claim),
-    _Phase("deadlines", timers.repair_background_work, bytes((keys.CANCELLATION,)), levels.FULL_HISTORY_SEARCH),
-    _Phase("families", timers.repair_wait, families.WAIT, levels.CHILDREN, reads_values=False),
-    _Phase("deadlines", timers.repair_background_work, bytes((keys.BORROWING,)), levels.BORROWED_PLACES),
-    _Phase("key_sets", key_sets.repair_expiry, set_rows.EXPIRY, levels.KEY_VALUES, reads_values=False),
+    _Phase("deadlines", timers.repair_background_work, bytes((keys.CANCELLATION,))),
+    _Phase("families", timers.repair_wait, families.WAIT, reads_values=False),
+    _Phase("deadlines", timers.repair_background_work, bytes((keys.BORROWING,))),
+    _Phase("key_sets", key_sets.repair_expiry, set_rows.EXPIRY, reads_values=False),
 )
 
 
@@ -117,8 +115,7 @@ def _repair_some(context: ApplyContext, limit: int, budget: Budget) -> int:
         if number == limit or budget.is_spent or phase.repair(context, key, value):
             rewind.place = key
             return len(found)
-    phases = sum(one.level <= context.level for one in _PHASES)
-    rewind.phase, rewind.place = (rewind.phase + 1) % (phases + 1), b""
+    rewind.phase, rewind.place = (rewind.phase + 1) % (len(_PHASES) + 1), b""
     return len(found)
 
 

@@ -4,7 +4,7 @@ The job of a host runs a command or has the label `host`, and is named after its
 index of names and the interned queues are sorted, so the scan leapfrogs between them. It takes a few seeks for each
 queue or for each name of a namespace, whichever are fewer, and reads a job only if its name begins with some queue's.
 
-Names from level 1 are keyed by their hash (store/jobs/names.py), so their jobs are all read, and come last.
+Earlier releases keyed names by their hash (store/jobs/names.py). The jobs of such rows are all read, and come last.
 """
 
 from collections.abc import Iterator
