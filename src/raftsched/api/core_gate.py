@@ -24,9 +24,8 @@ from raftsched.api.calls.request_ids import call_digest
 from raftsched.api.calls.trace_context import trace_of
 from raftsched.api.jobs.interning_ahead import interning_commands, profiles_of
 from raftsched.api.ports import Core, ResultReader
-from raftsched.inputs.setting_table import level_refusal
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import (
     NodeDiverged,
     NodeDraining,
@@ -124,7 +123,7 @@ class CoreGate:
         """Like `submit_and_read` for each command, but returns (Rejected, None) for a rejected command instead of
         raising.
 
-        It is for small commands. Does not check the cluster level or the free disk space; call `refusals` for that.
+        It is for small commands. Does not check the free disk space; call `refusals` for that.
         """
         self._refuse_if_unhealthy()
         self._attach_caller(commands, context)
@@ -143,7 +142,7 @@ class CoreGate:
 
     def may_refuse(self) -> bool:
         """Whether `refusals` may refuse a create now."""
-        return self._core.machine.level < levels.HIGHEST or self._core.refusal_of_work() is not None
+        return self._core.refusal_of_work() is not None
 
     async def _submit(
         self,
@@ -183,19 +182,6 @@ class CoreGate:
             attach_audit(command, caller, self._core.store)
 
     async def refusals(
-        self, commands: Sequence[command_pb2.Command], context: RpcContext
-    ) -> Sequence[RaftschedError | None]:
-        """Returns for each command the error that refuses it now (cluster level too low, or disks nearly full), or
-        None.
-        """
-        machine = self._core.machine
-        if not machine.applied_index and any(level_refusal(command, machine.level) for command in commands):
-            # A node with an empty disk learns the cluster's level from the log.
-            await self.wait_for_index(job_pb2.ReadOptions(linearizable=True), context)
-        level, disk_refusals = machine.level, await self._disk_refusals(commands, context)
-        return [level_refusal(command, level) or other for command, other in zip(commands, disk_refusals, strict=True)]
-
-    async def _disk_refusals(
         self, commands: Sequence[command_pb2.Command], context: RpcContext
     ) -> Sequence[RaftschedError | None]:
         """Returns for each command the error that refuses it because the disks are nearly full, or None.

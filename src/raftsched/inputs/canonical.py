@@ -2,8 +2,8 @@
 
 Two things are compared by their bytes: the hash of a request, by which a retry is recognized (its *fingerprint*), and
 rows that are stored once for all jobs with equal settings. But even protobuf's deterministic output differs between
-implementations and versions. This encoding is valid wire format with every choice fixed. The choices match the
-fingerprints that release 0.1.0 stored, so they must never change:
+implementations and versions. This encoding is valid wire format with every choice fixed. Stored fingerprints
+depend on the choices, so they must never change:
 
 * Fields are in ascending order of number. Unset and unknown fields are omitted.
 * Repeated numbers are packed, and varints are as short as possible.

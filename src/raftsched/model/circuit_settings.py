@@ -7,7 +7,7 @@ from raftsched.internal.v1.command_pb2 import CircuitSettings
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS, HOUR_MS
 
-# These hold until a leader has sent others. They are part of level 7, so they must never change.
+# These hold until a leader has sent others. Replicas must agree on them, so they must never change.
 INITIAL = CircuitSettings(
     handler_streak=100,
     breaker_jobs=25,

@@ -18,7 +18,7 @@ class Rule(IntEnum):
     ALL_DONE = 2
     ANY_SUCCESS = 3
     NONE_FAILED = 4
-    # A job with this rule is an *error step*. From level 4 on.
+    # A job with this rule is an *error step*.
     ANY_FAILED = 5
 
 

@@ -495,7 +495,7 @@ class CannotConvert(RaftschedError):
     reason = "CANNOT_CONVERT"
 
 
-class OtherMachine(Exception):  # noqa: N818 - it is no failure
+class OtherMachine(Exception):
     """The node must restart with another state machine; see node/conversion/."""
 
 

@@ -1,7 +1,5 @@
 """Groups failures by task and cause. A cause is an error's class and its pattern (error_patterns.py).
 
-Up to level 5, a group spans all tasks, and its pattern omits only numbers, ids and e-mail addresses.
-
 A running bulk action may have a group's id in its filter, which any node may have to evaluate once it is the leader.
 All nodes must therefore compute the same ids, and a change to these rules needs a new level (see `levels.py`).
 """
@@ -80,10 +78,7 @@ def group_of(task: Task, error_class: str, error: str) -> FailureGroup:
 
 
 def minor_group(namespace: str) -> FailureGroup:
-    """Returns the one group of a namespace's minor failures. It has different commands, so it is never replayed whole.
-
-    In release 0.7.0, it has all silent exits of crontab lines.
-    """
+    """Returns the one group of a namespace's minor failures. Its commands differ, so it is never replayed whole."""
     task = Task(namespace, "lines that exited with 1 in silence", "minor")
     return group_of(task, "", SILENT_EXIT)._replace(is_minor=True)
 
@@ -99,7 +94,10 @@ def is_silent_exit(command: str, error: str) -> bool:
 
 
 def earlier_group_of(error_class: str, error: str) -> FailureGroup:
-    """Returns the group by the rules of levels 1 to 5."""
+    """Returns the group whose id earlier releases wrote into the filters of bulk actions, or gave an execution.
+
+    It spans all tasks, and its pattern omits only numbers, ids and e-mail addresses.
+    """
     return _group(error_class, main_line(error).removeprefix(f"{error_class}: ")[:_READ_LENGTH])
 
 

@@ -3,8 +3,7 @@
 Two rules hold. The admin of a namespace manages only grants that give no more than its own. And no change leaves a
 cluster that enforces roles without an admin of all namespaces who can sign in at that moment.
 
-From level 4 on, the state machine makes these checks as it applies a command. At level 3, the API makes them before it
-proposes the command, so two concurrent calls can both pass.
+The state machine makes these checks as it applies a command, so two concurrent calls cannot both pass.
 """
 
 from collections.abc import Mapping

@@ -7,7 +7,6 @@ import hashlib
 import math
 from typing import NamedTuple
 
-from raftsched.model import levels
 from raftsched.model.alerts import ms_of
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS
@@ -46,8 +45,6 @@ class RoleTraits(NamedTuple):
     has_all_queues: bool = False
     # Whether a fleet of workers shares the role's token, which therefore needs many streams.
     is_for_workers: bool = False
-    # The first cluster level at which a grant may have the role.
-    level: int = levels.GRANTS
 
 
 # The numbers of the roles have no order. Only this table says which role includes which.
@@ -57,18 +54,15 @@ ROLES: dict[int, RoleTraits] = {
     ROLE_EDITOR: RoleTraits((ROLE_VIEWER, ROLE_OPERATOR)),
     ROLE_ADMIN: RoleTraits((ROLE_VIEWER, ROLE_OPERATOR, ROLE_EDITOR, ROLE_WORKER, ROLE_APPLICATION)),
     ROLE_WORKER: RoleTraits(is_for_workers=True),
-    ROLE_APPLICATION: RoleTraits(
-        (ROLE_VIEWER, ROLE_OPERATOR, ROLE_EDITOR, ROLE_WORKER), is_for_workers=True, level=levels.APPLICATION_ROLE
-    ),
-    ROLE_HOST: RoleTraits(level=levels.HOST_ROLE),
+    ROLE_APPLICATION: RoleTraits((ROLE_VIEWER, ROLE_OPERATOR, ROLE_EDITOR, ROLE_WORKER), is_for_workers=True),
+    ROLE_HOST: RoleTraits(),
 }
 
 
-def require_known_role(role: int, level: int = levels.HIGHEST) -> None:
-    """Raises InvalidField unless the role exists at this cluster level."""
-    known = [one for one, traits in ROLES.items() if traits.level <= level]
-    if role not in known:
-        *others, last = (role_name(one).upper() for one in known)
+def require_known_role(role: int) -> None:
+    """Raises InvalidField unless the role exists."""
+    if role not in ROLES:
+        *others, last = (role_name(one).upper() for one in ROLES)
         raise InvalidField(f"must be {', '.join(others)} or {last}", field="grant.role")
 
 

@@ -4,8 +4,7 @@ import hashlib
 from collections.abc import Collection, Iterable
 from enum import Enum, auto
 
-# A worker of release 0.1.0 does not declare its handlers. It fails an execution that it cannot run with this error
-# class.
+# The error class with which a worker fails an execution that it cannot run.
 HANDLER_MISSING_CLASS = "raftsched.client.handlers.HandlerMissing"
 # The handler of shell workers, which runs the command in its payload.
 SHELL_HANDLER = "shell.run"
@@ -15,7 +14,7 @@ DECLARED_AS_LABEL = "declared-as"
 HOST_LABEL = "host"
 # The label of a job that was imported from a crontab's line.
 CRONTAB_SOURCE_LABEL = "crontab.source"
-# Releases up to 0.5.0 gave this prefix to the name of every crontab line.
+# In rows that earlier releases wrote, the name of every crontab line has this prefix.
 EARLIER_LINE_PREFIX = "crontab:"
 DIGEST_BYTES = 16
 

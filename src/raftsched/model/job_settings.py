@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from enum import Enum, StrEnum, auto
 
-from raftsched.model import levels, limits
+from raftsched.model import limits
 
 
 class JobKind(Enum):
@@ -51,12 +51,9 @@ class Setting:
     bounds: tuple[int, int] | None = None
     # The kinds of job that must not have the setting, each with its description for the error message.
     not_for: Mapping[JobKind, str] = field(default_factory=dict)
-    # The cluster refuses the setting below this level; see `levels.py`.
-    level: int = levels.FIRST
     # The minimum and maximum that the command line accepts in options and files, before it calls a node.
     written: tuple[int, int | None] = (0, None)
-    # If the value 0 selects the setting's default: a description of that default, shown as a warning to a user who
-    # writes 0.
+    # If the value 0 selects the setting's default: a description of that default, shown to a user who writes 0.
     zero: str = ""
     # The option with its placeholder, and the label in `job get`. Empty if they are derived from the name.
     option: str = ""
@@ -83,8 +80,7 @@ SETTINGS = (
             bounds=(0, limits.TENANT_MAX_LENGTH)),
     Setting("fifo", "fifo", Topic.QUEUEING,
             "Start the tenant's --fifo jobs of this queue and priority in the order in which they are due, instead of "
-            "sharing the workers' time among their handlers.",
-            level=levels.FIFO_JOBS),
+            "sharing the workers' time among their handlers."),
     Setting("jitter", "jitter_ms", Topic.SCHEDULE,
             "Spread out jobs that are due together: delay each run by a fixed fraction of this duration.",
             bounds=(0, limits.JITTER_MAX_MS), not_for=_DEPENDENTS),
@@ -117,11 +113,10 @@ SETTINGS = (
             bounds=(1, limits.RUN_TIMEOUT_MAX_MS)),
     Setting("at_most_once", "at_most_once", Topic.FAILURES,
             "Never start an attempt twice. A run continues through an outage, and is a dead letter if its worker dies. "
-            "Failed attempts are still retried, up to --max-attempts.",
-            level=levels.AT_MOST_ONCE),
+            "Failed attempts are still retried, up to --max-attempts."),
     Setting("at_most_once_grace", "at_most_once_grace_ms", Topic.FAILURES,
             "Longest outage through which a run with --at-most-once continues.  [default: 1h]",
-            bounds=(limits.SECOND_MS, limits.AT_MOST_ONCE_GRACE_MAX_MS), level=levels.AT_MOST_ONCE),
+            bounds=(limits.SECOND_MS, limits.AT_MOST_ONCE_GRACE_MAX_MS)),
     Setting("overlap", "overlap", Topic.OCCURRENCES,
             "The action to take if a run is due while an earlier one is unfinished.  [default: skip]",
             not_for=_ONE_OFFS),
@@ -168,9 +163,9 @@ SETTINGS = (
             written=(1, None)),
     Setting("concurrency_rate_per_s", "concurrency_rate", Topic.CONCURRENCY,
             "Most attempts with this --concurrency-key that start per second, on average.  [default: no limit]",
-            level=levels.KEY_RATE_LIMITS, zero="no limit"),
+            zero="no limit"),
     Setting("dependencies.rule", "dependency_rule"),
     # The key itself is stored with the job, so that jobs with different keys share a profile.
-    Setting("key", "has_key", level=levels.JOB_KEYS),
+    Setting("key", "has_key"),
 )
 # fmt: on

@@ -28,7 +28,7 @@ WORKER_NAME_MAX_LENGTH = 200
 
 # A job's payload is an argument, not a data set: it goes through the log of every node.
 PAYLOAD_MAX_BYTES = 4 * 1024 * 1024
-# A payload above this size is *large*. It needs level 5, and a worker that accepts it.
+# A payload above this size is *large*. It needs a worker that accepts it.
 SMALL_PAYLOAD_MAX_BYTES = 256 * 1024
 # These bounds keep a batch small enough for one log entry that a follower receives in one message.
 BATCH_MAX_JOBS = 10_000
@@ -51,7 +51,7 @@ WORKFLOW_MAX_NODES = 10_000
 NODE_NAME_MAX_LENGTH = 100
 # A handler's result goes through the log of every node, as a payload does.
 RESULT_MAX_BYTES = 4 * 1024 * 1024
-# The limit for the results of steps and dedup keys, and for all results below level 5.
+# The limit for the result of a dedup key.
 SMALL_RESULT_MAX_BYTES = 64 * 1024
 
 # The reason for a pause needs a sentence or two.
@@ -119,14 +119,14 @@ MOVED_TICKS_PER_DAY_MAX = 96
 # The longest name in the tz database has 32 characters.
 TIME_ZONE_MAX_LENGTH = 64
 
-# The leases that an execution may lose before it becomes a dead letter, apart from those that losses.py excuses. From
-# level 2 on, an execution that crashes its workers becomes one after fewer; see suspicion.py.
+# The leases that an execution may lose before it becomes a dead letter, apart from those that losses.py excuses. An
+# execution that crashes its workers becomes one after fewer; see suspicion.py.
 MAX_LOST_LEASES = 20
 # The same, including the excused ones. It ends a poison job whose progress always looks new, such as a timestamp.
 MAX_LOST_LEASES_IN_ALL = 250
 # An error message is read by people. A stack trace fits, but a core dump does not.
 ERROR_MAX_BYTES = 4 * 1024
-# The tail of an attempt's output that Attempt.output shows: about a hundred lines. Below level 6, no more is kept.
+# The tail of an attempt's output that Attempt.output shows: about a hundred lines.
 OUTPUT_MAX_BYTES = 8 * 1024
 # Both ends of an attempt's output together.
 LONG_OUTPUT_MAX_BYTES = 1024 * 1024
@@ -197,7 +197,7 @@ CONCURRENCY_MAX = 1_000_000
 RATE_PER_S_MIN = 0.001
 RATE_PER_S_MAX = 1_000_000
 BURST_MAX = 1_000_000
-# From level 4 on, the limit that is put for this tenant is the default of all named tenants.
+# The limit that is put for this tenant is the default of all named tenants.
 DEFAULT_LIMIT_TENANT = "*"
 # The name of the handler limit that gives every handler a circuit breaker.
 ALL_HANDLERS = "*"
@@ -239,14 +239,6 @@ SIGNAL_NAME_MAX_LENGTH = 200
 SIGNAL_MAX_BYTES = 64 * 1024
 
 
-def payload_max_bytes(level: int) -> int:
-    return PAYLOAD_MAX_BYTES
-
-
-def completion_max_bytes(level: int, *, is_step: bool) -> int:
+def completion_max_bytes(*, is_step: bool) -> int:
     """Returns the limit for the result with which a dedup key or a step is completed."""
     return STEP_RESULT_MAX_BYTES if is_step else SMALL_RESULT_MAX_BYTES
-
-
-def result_max_bytes(level: int) -> int:
-    return RESULT_MAX_BYTES

@@ -1,4 +1,4 @@
-"""Decides which lost leases count against an execution. From level 6 on.
+"""Decides which lost leases count against an execution.
 
 A long job on spot machines loses many leases, and so does a poison job. They differ in what the lost attempt achieved:
 

@@ -109,7 +109,7 @@ class LocalCore:
 
         proposals = [Proposal(command, 1, on_result) for command in commands]
         are_single = all(is_single(one.create_jobs) and not one.HasField("naming") for one in commands)
-        if are_single and self.machine.level >= levels.LEVEL_5:
+        if are_single:
             proposals = [*merge("create_many", [*map(as_create_many, proposals)], propose)]
         for one in proposals:
             propose(one)

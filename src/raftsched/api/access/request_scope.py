@@ -177,8 +177,8 @@ class _RequestCheck:
         self.prunes = self._name == "ApplyRequest" and request.prune and not grants.is_cluster_admin(grant)
         # Maps each referenced resource, as (kind, id or name), to whether the call can cause its jobs to run.
         self.subjects: dict[tuple[Kind, Any], bool] = {}
-        # The field path of each upstream id, which is added to a JOB_NOT_FOUND error about that id. Without one, the
-        # outbox would take the error for the response of a node before 0.6.0 to a retry whose job has been removed.
+        # The field path of each upstream id, which is added to a JOB_NOT_FOUND error about that id. Without one, a
+        # relay may take the error for the response to a retry whose job has been removed.
         self._upstream_fields: dict[int, str] = {}
         # How the narrowing has changed the request's meaning, or "".
         self.change = ""

@@ -168,12 +168,9 @@ class DeliveryLoop:
             logger.warning("a message to the alert channel %s failed: %s", channel.name, outcome.error)
             if not outcome.is_final and delivery.type != alerts.TEST and delivery.attempt_count < len(RETRY_DELAYS_S):
                 record.retry_after_ms = max(1000 * RETRY_DELAYS_S[delivery.attempt_count], outcome.asked_ms)
-        with self._core.store.read() as view:
-            keeps_health = True
-        if keeps_health:
-            record.channel_state, record.channel_digest = outcome.channel_state, alert_rows.channel_digest(channel)
-            own_ms = 1000 * BUSY_DELAYS_S[min(failures, len(BUSY_DELAYS_S) - 1)]
-            record.channel_wait_ms = outcome.asked_ms or (own_ms if outcome.verdict is Verdict.NOT_NOW else 0)
+        record.channel_state, record.channel_digest = outcome.channel_state, alert_rows.channel_digest(channel)
+        own_ms = 1000 * BUSY_DELAYS_S[min(failures, len(BUSY_DELAYS_S) - 1)]
+        record.channel_wait_ms = outcome.asked_ms or (own_ms if outcome.verdict is Verdict.NOT_NOW else 0)
         result = await self._core.submit(command_pb2.Command(record_delivery=record))
         if isinstance(result, Rejected):
             logger.warning("a message to the alert channel %s may be sent again: %s", channel.name, result.error)

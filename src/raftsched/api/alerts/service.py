@@ -98,8 +98,6 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
         self, request: alert_pb2.PutAlertChannelRequest, context: RpcContext
     ) -> alert_pb2.PutAlertChannelResponse:
         check_channel(request.channel, self._settings)
-        if request.channel.secret_file:
-            pass
         put = alerting_pb2.PutAlertChannel(channel=request.channel)
         put.channel.ClearField("health")
         command = Command(put_alert_channel=put, once=once(request, "alert channel", request.channel.name))

@@ -8,5 +8,5 @@ removes the resources that the application owns but no longer lists.
 `service.py` receives the request, `resources.py` plans it, `stages.py` orders the changes, and `rollout.py` submits
 them. The state machine retires the replaced and pruned jobs, in `state/rules/replacement/`.
 
-`task_schedules.py` uses the same rollout for the schedules of tasks, and `earlier_workers.py` protects those.
+`task_schedules.py` uses the same rollout for the schedules of tasks.
 """

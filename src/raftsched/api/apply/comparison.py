@@ -174,7 +174,7 @@ class Comparison:
 
         UpdateJob rejects such a schedule, so the planner replaces the job by a new one instead.
         """
-        if not (self.changes_schedule and self._schedule and self._schedule.end_ms and ctx.allows_ended_schedules):
+        if not (self.changes_schedule and self._schedule and self._schedule.end_ms):
             return False
         builder = CommandBuilder(self._now_ms, ctx.find_calendar, may_have_ended=True)
         builder.add(self.job)

@@ -154,6 +154,6 @@ def _edges(upstreams: Sequence[int], rule: int, coming: Mapping[int, str]) -> di
 
 
 def _create_command(job: job_pb2.Job, ctx: PlanContext) -> command_pb2.Command:
-    builder = CommandBuilder(ctx.now_ms, ctx.find_calendar, ctx.schedules, may_have_ended=ctx.allows_ended_schedules)
+    builder = CommandBuilder(ctx.now_ms, ctx.find_calendar, ctx.schedules, may_have_ended=True)
     builder.add(job)
     return builder.finish("", "")

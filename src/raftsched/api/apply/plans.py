@@ -18,7 +18,7 @@ from raftsched.state.queries.jobs import get_job
 from raftsched.state.queries.search.executions import dead_letters_by_job
 from raftsched.state.rules.executions.unfinished import is_unstarted
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.environment import View, level_of
+from raftsched.store.environment import View
 from raftsched.store.jobs import declared_keys, job_table, retirement_flags, schedule_records
 from raftsched.store.jobs.declarations import get_declaration, guard
 from raftsched.v1 import apply_pb2
@@ -73,18 +73,6 @@ class PlanContext:
     skipped: list[str] = field(default_factory=list)
     # A cache of dead letter counts, by namespace and then by job id.
     _dead_letters: dict[str, Counter[int]] = field(default_factory=dict)
-
-    @property
-    def level(self) -> int:
-        return level_of(self.view)
-
-    @property
-    def allows_ended_schedules(self) -> bool:
-        """Whether a schedule with no tick left before its end creates a COMPLETED job.
-
-        Below level 3, it is an error.
-        """
-        return True
 
     @classmethod
     def of(cls, request: apply_pb2.ApplyRequest, view: View, now_ms: int) -> "PlanContext":
@@ -252,6 +240,6 @@ class Plan:
 
 
 def _owner_of_schedule(view: View, declared: command_pb2.Declaration) -> str:
-    """Returns the owner that a named schedule has below level 7, if the job is one. That keeps deployments off it."""
+    """Returns an owner of its own for a job that is a named schedule. That keeps deployments off it."""
     is_schedule = declared.kind == apply_pb2.RESOURCE_KIND_JOB and schedule_records.get(view, keys.pack_id(declared.id))
     return f"{declared.namespace}/{application_of(declared.name)}" if is_schedule else ""

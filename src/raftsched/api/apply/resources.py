@@ -272,10 +272,6 @@ def _windows(calendar: calendar_pb2.Calendar) -> list[str]:
 
 
 def _plan_limit(put: command_pb2.PutLimit, ctx: PlanContext) -> Plan:
-    if put.circuit_breaker:
-        pass
-    if put.ignore_streaks:
-        pass
     plan = Plan(ctx, apply_pb2.RESOURCE_KIND_LIMIT, "", limit_name(put.scope, put.name))
     stored = ctx.view.get(ctx.view.tables.limits, keys.limit(put.scope, put.name))
     if stored is None:

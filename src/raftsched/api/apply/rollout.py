@@ -125,7 +125,7 @@ class Rollout:
             await self._gate.submit(command_pb2.Command(suppress_jobs=suppress), self._context)
 
     async def _raise_if_refused(self, planned: list[Planned]) -> None:
-        """Raises an error if any plan needs a higher cluster level, or adds work while the disks are full."""
+        """Raises an error if any plan adds work while the disks are full."""
         for refusal in await self._gate.refusals([plan.command for _, plan in planned], self._context):
             if refusal is not None:
                 raise refusal

@@ -8,16 +8,15 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from raftsched.api.apply.earlier_workers import plan_apply
 from raftsched.api.apply.rollout import Rollout
 from raftsched.api.apply.schedule_reports import report_schedules
-from raftsched.api.apply.task_schedules import TaskSchedules
+from raftsched.api.apply.task_schedules import TaskSchedules, plan_apply
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.messages import listed_job
-from raftsched.api.named_schedules.earlier_requests import EarlierRequests
 from raftsched.api.named_schedules.service import NamedSchedules
+from raftsched.api.named_schedules.stored_requests import StoredRequests
 from raftsched.inputs import validate
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.model.errors import InvalidField, RaftschedError
@@ -36,7 +35,7 @@ class ApplyService(apply_pb2_grpc.ApplyServiceServicer):
         self._wall_ms = wall_ms
         self._planners = asyncio.Semaphore(_PLANNERS)
         self._task_schedules = TaskSchedules(gate, wall_ms, self._planners)
-        self._earlier = EarlierRequests(gate, NamedSchedules(gate, wall_ms))
+        self._stored = StoredRequests(gate, NamedSchedules(gate, wall_ms))
 
     async def Apply(self, request: apply_pb2.ApplyRequest, context: RpcContext) -> apply_pb2.ApplyResponse:
         request.namespace = request.namespace or DEFAULT_NAMESPACE
@@ -47,7 +46,7 @@ class ApplyService(apply_pb2_grpc.ApplyServiceServicer):
             raise InvalidField("empty; only an application can prune or take over resources", field="application")
         if request.HasField("request_id") or request.remember_request:
             validate.check_request_id(request.request_id)
-        if response := await self._earlier.apply(request, context):
+        if response := await self._stored.apply(request, context):
             return response
         results = await Rollout(self._gate, self._wall_ms, self._planners, request, context, plan_apply).run()
         return apply_pb2.ApplyResponse(results=results, index=self._gate.response_index)

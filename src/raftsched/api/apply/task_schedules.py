@@ -4,16 +4,17 @@ The changes are an ordinary rollout, so they keep every tick, and are authorized
 """
 
 import asyncio
+import hashlib
+import re
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
 from raftsched.api.apply import stages
 from raftsched.api.apply.comparison import recurs
-from raftsched.api.apply.earlier_workers import undoes_update
 from raftsched.api.apply.jobs import plan_job
 from raftsched.api.apply.plans import Plan, PlanContext
-from raftsched.api.apply.resources import Resource, plan_prune
+from raftsched.api.apply.resources import Resource, plan_all, plan_prune
 from raftsched.api.apply.rollout import Rollout
 from raftsched.api.calls.field_paths import within
 from raftsched.api.calls.grpc_types import RpcContext
@@ -23,9 +24,10 @@ from raftsched.inputs import validate
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.task_versions_pb2 import DeclareTasks, TaskSchedule, TaskVersion
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, PermissionDenied
 from raftsched.state.queries import audit
+from raftsched.state.queries.jobs import get_job
 from raftsched.state.queries.task_schedules import Change, Decision, application_of
 from raftsched.store import keys
 from raftsched.store.environment import View
@@ -37,6 +39,8 @@ from raftsched.v1.apply_pb2 import RESOURCE_KIND_JOB, SyncSchedulesRequest, Sync
 # The workers of one version share a check for this long, so that the cost of polls does not grow with the fleet.
 _CHECK_EVERY_MS = 2_000
 _CURRENT = job_pb2.ReadOptions(linearizable=True)
+# The applications that own the schedules of tasks.
+_APPLICATIONS = re.compile(r"tasks(\..+|-leaving)?")
 
 
 class TaskSchedules:
@@ -52,8 +56,7 @@ class TaskSchedules:
     async def sync(self, request: SyncSchedulesRequest, context: RpcContext) -> SyncSchedulesResponse:
         """Serves a request whose namespace has been validated."""
         is_poll = not request.HasField("tasks")
-        is_supported = True
-        await self._gate.wait_readable(job_pb2.ReadOptions() if is_poll and is_supported else _CURRENT, context)
+        await self._gate.wait_readable(job_pb2.ReadOptions() if is_poll else _CURRENT, context)
         with self._gate.core.store.read() as view:
             if not task_versions.serves(view, request.session, request.namespace):
                 raise PermissionDenied("The worker's session is restricted to another namespace.")
@@ -102,6 +105,21 @@ class TaskSchedules:
         planner = _Planner(request, version)
         results = await self._rollout(apply(), context, planner.plan_all).run()
         return SyncSchedulesResponse(results=results, orphans=planner.orphans, index=self._gate.response_index)
+
+
+def plan_apply(request: apply_pb2.ApplyRequest, ctx: PlanContext) -> list[tuple[Resource, Plan]]:
+    """Plans an Apply. Raises InvalidField if it changes a task's schedule as its owner, as only SyncSchedules may."""
+    planned = plan_all(request, ctx)
+    if _APPLICATIONS.fullmatch(request.application):
+        for _, plan in planned:
+            if plan.writes and plan.declared.task_definition:
+                raise InvalidField(
+                    f"{request.application} is the name under which workers register schedules, such as "
+                    f"{plan.result.name}; choose another name. If a worker has sent this request, upgrade its SDK to "
+                    f"{levels.RELEASE_OF_LEVEL[levels.LOWEST]} or later, and restart it",
+                    field="application",
+                )
+    return planned
 
 
 def schedule_of(job: job_pb2.Job) -> TaskSchedule:
@@ -174,7 +192,7 @@ class _Planner:
         if not self._applies(job, ctx):
             return Plan(ctx, RESOURCE_KIND_JOB, job.namespace, job.name)
         plan, definition = plan_job(job, ctx), self._schedules[job.name].definition
-        if not self._request.is_starting and self._request.session and undoes_update(plan, job, ctx):
+        if not self._request.is_starting and self._request.session and _undoes_update(plan, job, ctx):
             # Only the definition is recorded, because an update by hand lasts until a worker starts.
             plan = Plan(ctx, RESOURCE_KIND_JOB, job.namespace, job.name)
             plan.result.id = plan.declared.id
@@ -200,6 +218,24 @@ class _Planner:
             plan.finish(as_owner)
         plan.change.task_revision = self._decide(ctx).revision
         return plan
+
+
+def _undoes_update(plan: Plan, wanted: job_pb2.Job, ctx: PlanContext) -> bool:
+    """Whether the job's label shows this very definition, so that the plan would undo an update by hand.
+
+    Rows that earlier releases wrote have no `task_definition`. Their label has the digests of the definitions instead,
+    separated by spaces, with the current one first.
+    """
+    job = get_job(ctx.view, plan.declared.id)
+    if job is None or plan.declared.task_definition or not plan.declared.version or not plan.change.updates:
+        return False
+    labelled = job_pb2.Job()
+    labelled.CopyFrom(wanted)
+    labelled.ClearField("namespace")
+    digest = hashlib.sha256(labelled.SerializeToString(deterministic=True)).hexdigest()[:8]
+    return job.row.labels.get("raftsched.definitions", "").startswith(digest) and any(
+        not one.field.startswith(("labels.raftsched.", "application")) for one in plan.result.differences
+    )
 
 
 def _keep_pause(plan: Plan, ctx: PlanContext) -> None:

@@ -235,5 +235,5 @@ def _recurring_root(stored: Mapping[str, NodeRecord]) -> JobRecord | None:
 
 def _create_command(nodes: Nodes, ctx: PlanContext, *, takes_over: bool = False) -> command_pb2.Command:
     return create_workflow_command(
-        nodes, "unused", ctx.now_ms, ctx.find_calendar, takes_over=takes_over, may_have_ended=ctx.allows_ended_schedules
+        nodes, "unused", ctx.now_ms, ctx.find_calendar, takes_over=takes_over, may_have_ended=True
     )

@@ -76,7 +76,7 @@ def size_text(size_bytes: int) -> str:
 def without_payloads(record: AuditRecord) -> AuditRecord:
     """Replaces payload contents in a record by "(hidden)". Payload sizes are kept.
 
-    Stored records need this because release 0.2.0 recorded the contents, not the size, of payloads that `apply`
+    Rows that earlier releases wrote need this, because they have the contents, not the size, of payloads that `apply`
     changed. A new record of `apply` needs it if the sizes of a changed payload could not be determined.
     """
     for change in record.changes:

@@ -8,9 +8,8 @@ higher ids alone. A cancel of executions also covers *due jobs*: matching jobs t
 
 import asyncio
 import copy
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from functools import partial
 from heapq import nsmallest
 from itertools import islice
@@ -27,7 +26,7 @@ from raftsched.api.search.search_thread import on_search_thread
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.inputs.validate import check_id, check_request_id, check_text
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits, payload_text
+from raftsched.model import limits, payload_text
 from raftsched.model.bulk_kinds import ON_EXECUTIONS
 from raftsched.model.errors import InvalidField
 from raftsched.model.failure_groups import minor_group
@@ -42,7 +41,7 @@ from raftsched.state.rules.jobs import bulk_actions
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.store import keys, rows
 from raftsched.store.cursors import keys_with_prefix
-from raftsched.store.environment import View, level_of
+from raftsched.store.environment import View
 from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, execution_pb2, job_pb2
 
 # One page of a preview searches in up to PREVIEW_SLICES slices, each of about SLICE_COST microseconds. It yields to the
@@ -55,12 +54,6 @@ EXAMPLES = 10
 MAX_LISTED = 100
 
 _OUTPUT_ONLY = ("id", "state", "changed", "refused", "refusals", "progress", "caller", "create_time", "end_time")
-# The cluster level that a filter field needs. A leader of an earlier release would ignore it, and match other items.
-_LEVEL_OF_FILTER = {
-    **dict.fromkeys(("recurring", "search_steps"), levels.BULK_STEP_FILTERS),
-    **dict.fromkeys(contents.TEXT_FIELDS, levels.BULK_CONTENT_FILTERS),
-    "arguments": levels.BULK_ARGUMENT_FILTER,
-}
 _LEASED = "an execution of the job was leased to a worker"
 # The message for an item that an action could not change, by kind of action. The state machine stores only an error's
 # reason code, not these texts, so changing them does not change the replicated state.
@@ -75,52 +68,6 @@ _REFUSED_BECAUSE = {
     bulk_pb2.BULK_KIND_DELETE_JOBS: f"{_LEASED}, its parent still needed it, or it had unfinished children",
 }
 
-_MAX_PREVIEWS = 1_000
-
-
-@dataclass(slots=True)
-class _Preview:
-    fingerprint: bytes
-    newest_id: int
-    due_jobs: bulk_pb2.DueJobs | None
-    count: int
-
-
-class _RecentPreviews:
-    """A bounded list of this node's recent previews, for clients that were written for release 0.2.0.
-
-    A preview returns `newest_id` and `due_jobs`, which selects the jobs that were due. Passing both to the action
-    limits it to what the preview counted. Older clients pass only `newest_id`, so the service looks up `due_jobs` here.
-    If the preview is unknown to this node, the action leaves all due jobs alone, because it cannot distinguish the
-    counted ones from later ones.
-
-    A fingerprint is a hash of an action's kind and filter.
-    """
-
-    def __init__(self) -> None:
-        self._newest_first: deque[_Preview] = deque(maxlen=_MAX_PREVIEWS)
-
-    def note(self, fingerprint: bytes, page: bulk_pb2.PreviewBulkActionResponse, *, is_first: bool) -> None:
-        """Records a page of a preview. A later page adds its count to the preview that the first page recorded."""
-        if is_first:
-            due_jobs = page.due_jobs if page.HasField("due_jobs") else None
-            self._newest_first.appendleft(_Preview(fingerprint, page.newest_id, due_jobs, page.count))
-        elif found := self._alike(fingerprint, page.newest_id):
-            found[0].count += page.count
-
-    def due_jobs(self, fingerprint: bytes, action: bulk_pb2.BulkAction) -> bulk_pb2.DueJobs | None:
-        """Returns the due jobs of the preview that `action` is based on, or None if it is unknown or had none.
-
-        Several previews can have the same `newest_id` if nothing fired between them. This prefers one whose count
-        equals `action.expected`, in which the client passes its preview's count. Otherwise it takes the newest.
-        """
-        alike = self._alike(fingerprint, action.newest_id)
-        found = [one for one in alike if one.count == action.expected] or alike
-        return found[0].due_jobs if found else None
-
-    def _alike(self, fingerprint: bytes, newest_id: int) -> list[_Preview]:
-        return [one for one in self._newest_first if (one.fingerprint, one.newest_id) == (fingerprint, newest_id)]
-
 
 class BulkService(bulk_pb2_grpc.BulkServiceServicer):
     """The gRPC servicer for bulk actions."""
@@ -129,18 +76,17 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         self._wall_ms = wall_ms
         self._gate = gate
         self._core = gate.core
-        self._previews = _RecentPreviews()
 
     async def PreviewBulkAction(
         self, request: bulk_pb2.PreviewBulkActionRequest, context: RpcContext
     ) -> bulk_pb2.PreviewBulkActionResponse:
         action = _checked(request.action)
-        scope, fingerprint = canonical_bytes(action), _fingerprint(action)
+        scope = canonical_bytes(action)
         place = decode_token(request.page_token, Listing.BULK_PREVIEW, scope)
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
             _resolve(view, action)
-            self._add_due_jobs(view, action, fingerprint)
+            self._add_due_jobs(view, action)
             state = view.state()
         newest_id = state.executions if action.kind in ON_EXECUTIONS else state.jobs
         if action.HasField("newest_id"):
@@ -173,7 +119,6 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
             response.progress.CopyFrom(self._progress(action, position))
         for text in nsmallest(EXAMPLES, map(bytes.decode, matches), key=lambda text: (len(text), text)):
             response.matches.add(text=text, count=matches[text.encode()])
-        self._previews.note(fingerprint, response, is_first=not place)
         return response
 
     async def CreateBulkAction(
@@ -184,16 +129,12 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         check_request_id(key)
         create = command_pb2.CreateBulkAction(key=_scoped_key(key, context), fingerprint=_fingerprint(action))
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
-        if action.afresh:
-            pass
-        if action.keep_progress:
-            pass
         with self._core.store.read() as view:
             # Check for a retry before resolving the filter, since the names in it may no longer exist.
             if known := bulk_actions.action_of_request(view, create.key, create.fingerprint):
                 return bulk_pb2.CreateBulkActionResponse(action=_message(view, known), index=self._gate.response_index)
             _resolve(view, action)
-            self._add_due_jobs(view, action, create.fingerprint)
+            self._add_due_jobs(view, action)
         await _require_queues(context, action)
         create.action = action.SerializeToString(deterministic=True)
         created = await self._gate.submit(command_pb2.Command(create_bulk_action=create), context)
@@ -229,9 +170,6 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         cancel = command_pb2.Command(
             cancel_bulk_action=command_pb2.CancelBulkAction(action=request.id), once=once(request, "bulk", request.id)
         )
-        # Look the action up before submitting the cancel, a command that cluster level 1 lacks. Bulk actions need level
-        # 2 as well, so at level 1 this fails with "not found", and the command is never submitted.
-        await self._read(request.id, job_pb2.ReadOptions(linearizable=True), context)
         await self._gate.submit(cancel, context)
         action, index = await self._read(request.id, job_pb2.ReadOptions(), context)
         return bulk_pb2.CancelBulkActionResponse(action=action, index=index)
@@ -252,20 +190,13 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
             done = job_progress(store, action.newest_id, position, 0).fraction
         return job_pb2.SearchProgress(fraction=min(done / parts, 1))
 
-    def _add_due_jobs(self, view: View, action: bulk_pb2.BulkAction, fingerprint: bytes) -> None:
-        """Sets `action.due_jobs`, unless the caller has set it.
-
-        With `newest_id`, uses the jobs that were due at the caller's preview. Otherwise uses the jobs that are due now.
-        """
+    def _add_due_jobs(self, view: View, action: bulk_pb2.BulkAction) -> None:
+        """Sets `action.due_jobs` to the jobs that are due now, unless the caller has passed a preview's values."""
         state = view.state()
-        check_due_jobs(action, state.jobs, level_of(view))
-        if action.HasField("due_jobs"):
+        check_due_jobs(action, state.jobs)
+        if action.HasField("due_jobs") or action.HasField("newest_id"):
             return
-        if action.HasField("newest_id"):
-            due = self._previews.due_jobs(fingerprint, action)
-        else:
-            due = bulk_due_jobs.due_now(view, action, max(self._wall_ms(), state.now_ms))
-        if due is not None:
+        if (due := bulk_due_jobs.due_now(view, action, max(self._wall_ms(), state.now_ms))) is not None:
             action.due_jobs.CopyFrom(due)
 
     async def _read(
@@ -392,10 +323,7 @@ def _check_states(action: bulk_pb2.BulkAction) -> None:
 
 
 def _resolve(view: View, action: bulk_pb2.BulkAction) -> None:
-    """Resolves the names in the action's filter, in place, and checks that the cluster's level supports the filter."""
-    for field, _ in getattr(action, _filter_field(action)).ListFields():
-        if level := _LEVEL_OF_FILTER.get(field.name):
-            pass
+    """Resolves the names in the action's filter, in place."""
     with within(f"action.{_filter_field(action)}", instead_of="filter"):
         if action.kind in ON_EXECUTIONS:
             action.executions.CopyFrom(filters.resolved_execution_filter(view, action.executions))

@@ -41,7 +41,7 @@ async def answer_once(gate: CoreGate, method: str, behaviour: Behaviour, request
     digest.update(request.SerializeToString(deterministic=True))
     call = context.call_digest = digest.digest()[:16]  # type: ignore[attr-defined]
     if not tags_of(request_id):
-        # The call still needs its digest, because an answer that a node of 0.7.0 has recorded holds until it expires.
+        # The call still needs its digest, because an answer that an earlier release wrote holds until it expires.
         return await behaviour(request, context)
     try:
         response = await behaviour(request, context)

@@ -28,8 +28,7 @@ def status_of(error: RaftschedError) -> status_pb2.Status:
     for key, value in list(error.metadata.items())[:METADATA_MAX_ITEMS]:
         info.metadata[key] = clipped(value, METADATA_VALUE_MAX_BYTES)
     if "cron." in error.field:
-        # Releases accept different cron syntax, so the client needs to know which release rejected the expression. If
-        # the key is missing, the node runs release 0.1.0.
+        # Releases accept different cron syntax, so the client needs to know which release rejected the expression.
         info.metadata["node_release"] = VERSION
     status = status_pb2.Status(code=int(error.code), message=message, details=[_packed(info)])
     if error.field:

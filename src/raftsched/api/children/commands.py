@@ -8,7 +8,7 @@ from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.inputs import validate
 from raftsched.inputs.job_keys import refuse_key
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.rules.children.journal import check_amendment
 from raftsched.v1 import child_pb2, execution_pb2, job_pb2
@@ -60,7 +60,7 @@ def page_of(jobs: Sequence[job_pb2.Job], parent: ParentSettings, now_ms: int) ->
         except InvalidField as error:
             error.field = f"jobs[{number}].{error.field}"
             raise
-    create = convert_request(batch, now_ms, no_calendar, level=levels.CHILDREN).create_jobs
+    create = convert_request(batch, now_ms, no_calendar).create_jobs
     # A repeated page is recognized by its spawn and offset, not by an idempotency key.
     create.key_namespace, create.key, create.fingerprint = "", "", b""
     return create

@@ -70,8 +70,6 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
 
     async def CheckWait(self, request: child_pb2.CheckWaitRequest, context: RpcContext) -> child_pb2.CheckWaitResponse:
         command = commands.wait_command(request)
-        if request.other_signals:
-            pass
         checked = await self._gate.submit(command, context)
         assert isinstance(checked, WaitChecked)
         return child_pb2.CheckWaitResponse(
@@ -110,8 +108,6 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
         self, request: child_pb2.PreviewReplayRequest, context: RpcContext
     ) -> child_pb2.PreviewReplayResponse:
         check_id(request.execution_id, "execution_id")
-        if request.from_entry:
-            pass
 
         def read(view: View) -> child_pb2.PreviewReplayResponse:
             preview = preview_replay(view, request.execution_id, request.from_entry)

@@ -96,7 +96,7 @@ def _unknown_nodes(unknown: Sequence[int]) -> ProtectionGap:
         kind=cluster_pb2.PROTECTION_GAP_KIND_UNKNOWN_NODE,
         nodes=unknown,
         summary=f"The ports of {_named(unknown)} are unknown.",
-        next_step="Only connected nodes of release 0.4.0 or later report their ports: start or upgrade the others.",
+        next_step="Only connected nodes report their ports, so start the others.",
         command="raftsched cluster status",
     )
 

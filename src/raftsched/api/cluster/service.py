@@ -2,9 +2,7 @@
 
 The health report is built in `api/health/`, the assessment of ports in `protection.py`, and backups in `backup.py`.
 
-Each membership change or leadership transfer is made once per `request_id`, and gets an audit record. Request ids and
-audit records need cluster level 2. At level 1 the change is made without them rather than refused, because operators
-must be able to repair a cluster that still has nodes of the first release.
+Each membership change or leadership transfer is made once per `request_id`, and gets an audit record.
 """
 
 import asyncio
@@ -261,16 +259,13 @@ async def _transfer_leadership(
         request.request_id = str(uuid.uuid4())
     named = once(request, "leader")
     assert named is not None
-    is_recorded = True
-    is_repeated = False
-    if is_recorded:
-        await gate.wait_for_index(job_pb2.ReadOptions(linearizable=True), context)
-        with core.store.read() as view:
-            is_repeated = was_applied(view, named)
+    await gate.wait_for_index(job_pb2.ReadOptions(linearizable=True), context)
+    with core.store.read() as view:
+        is_repeated = was_applied(view, named)
     if not is_repeated:
         await gate.change(partial(core.transfer_leadership, request.to or None), context)
     leader = (await core.status()).leader_id or 0
-    if is_recorded and not is_repeated:
+    if not is_repeated:
         note = command_pb2.NoteTransfer(record=_audit_record("node.lead", request.to or leader, context))
         await gate.submit(command_pb2.Command(note_transfer=note, once=named), context)
     return leader

@@ -23,7 +23,7 @@ from raftsched.inputs import validate
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import disk_refusal, key_writes, limits
-from raftsched.model.errors import InvalidField, NodeTooOld
+from raftsched.model.errors import InvalidField
 from raftsched.state.results import KeyClaimed, KeysChanged, KeysWritten, Rejected, Result
 from raftsched.state.rules.children.steps import check_error
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
@@ -40,11 +40,11 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         self._reads = KeyReads(gate, wall_ms)
 
     async def Claim(self, request: dedup_pb2.ClaimRequest, context: RpcContext) -> dedup_pb2.ClaimResponse:
-        claim = _claim_command(request, await self._level_for((), [request], context))
+        claim = _claim_command(request)
         return (await self._change_one(command_pb2.ChangeKeys(claims=[claim]), context)).claim
 
     async def Complete(self, request: dedup_pb2.CompleteRequest, context: RpcContext) -> dedup_pb2.CompleteResponse:
-        completion = _complete_command(request, await self._level_for([request], (), context))
+        completion = _complete_command(request)
         return (await self._change_one(command_pb2.ChangeKeys(completions=[completion]), context)).completion
 
     async def BulkChangeKeys(
@@ -58,16 +58,15 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         command = command_pb2.Command()
         completions, claims = command.change_keys.completions, command.change_keys.claims
         invalid: dict[int, Rejected] = {}
-        level = await self._level_for(request.completions, request.claims, context)
         for position, completion in enumerate(request.completions):
             try:
-                _complete_command(completion, level, completions.add)
-            except (InvalidField, NodeTooOld) as error:
+                _complete_command(completion, completions.add)
+            except InvalidField as error:
                 invalid[position] = Rejected(error)
         for position, claim in enumerate(request.claims, len(request.completions)):
             try:
-                _claim_command(claim, level, claims.add)
-            except (InvalidField, NodeTooOld) as error:
+                _claim_command(claim, claims.add)
+            except InvalidField as error:
                 invalid[position] = Rejected(error)
         results = list(await self._change(command, context)) if len(invalid) < count else []
         for position, rejected in invalid.items():
@@ -88,9 +87,6 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
             validate.check_text(write.set_name, limits.DEDUP_KEY_MAX_LENGTH, f"writes[{at}].set_name")
             if write.HasField("keep"):
                 validate.duration_ms(write.keep, f"writes[{at}].keep", low_ms=0, high_ms=limits.HORIZON_MS)
-        for at, write in enumerate(request.writes):
-            if write.HasField("if_version"):
-                pass
         command = command_pb2.Command()
         (call := command.write_keys.calls.add()).CopyFrom(request)
         # Even a call that its client never repeats needs a writer, because this node may propose it twice.
@@ -118,16 +114,6 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         _check_key(request.set_name, "set_name")
         return await self._reads.members(namespace, request, context)
 
-    async def _level_for(
-        self,
-        completions: Sequence[dedup_pb2.CompleteRequest],
-        claims: Sequence[dedup_pb2.ClaimRequest],
-        context: RpcContext,
-    ) -> int:
-        """Catches up before a field is refused for the level, since a node with a replaced disk starts at level 1."""
-        level = self._gate.core.machine.level
-        return self._gate.core.machine.level
-
     async def _change_one(self, change: command_pb2.ChangeKeys, context: RpcContext) -> dedup_pb2.KeyOutcome:
         (result,) = await self._change(command_pb2.Command(change_keys=change), context)
         if isinstance(result, Rejected):
@@ -153,7 +139,6 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         return [next(results) if has_passed else Rejected(refusal) for has_passed in passes]
 
     async def _submit(self, command: command_pb2.Command, context: RpcContext) -> Sequence[Result]:
-        """Cluster level 1 lacks ChangeKeys, so there each completion and claim is submitted as a separate command."""
         completions, claims = command.change_keys.completions, command.change_keys.claims
         changed = await self._gate.submit(command, context, ops=len(completions) + len(claims))
         assert isinstance(changed, KeysChanged)
@@ -176,7 +161,7 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
 
 
 def _claim_command(
-    request: dedup_pb2.ClaimRequest, level: int, make: Callable[..., command_pb2.ClaimKey] = command_pb2.ClaimKey
+    request: dedup_pb2.ClaimRequest, make: Callable[..., command_pb2.ClaimKey] = command_pb2.ClaimKey
 ) -> command_pb2.ClaimKey:
     namespace = _checked_namespace(request.namespace)
     key, execution, token = request.key, request.execution_id, request.token
@@ -192,10 +177,6 @@ def _claim_command(
     validate.check_id(execution, "execution_id")
     validate.check_id(token, "token")
     keep_ms = _keep_ms(request, "keep")
-    if is_kept := request.keep_while_unfinished:
-        pass
-    if records_start := request.records_start:
-        pass
     step = request.step if request.HasField("step") else None
     return make(
         namespace=namespace,
@@ -203,21 +184,19 @@ def _claim_command(
         execution=execution,
         token=token,
         keep_ms=keep_ms,
-        keep_while_unfinished=is_kept,
+        keep_while_unfinished=request.keep_while_unfinished,
         step=step,
-        records_start=records_start,
+        records_start=request.records_start,
     )
 
 
 def _complete_command(
-    request: dedup_pb2.CompleteRequest,
-    level: int,
-    make: Callable[..., command_pb2.CompleteKey] = command_pb2.CompleteKey,
+    request: dedup_pb2.CompleteRequest, make: Callable[..., command_pb2.CompleteKey] = command_pb2.CompleteKey
 ) -> command_pb2.CompleteKey:
     namespace = _checked_namespace(request.namespace)
     key, token, result = request.key, request.token, request.result
     _check_key(key)
-    if len(result) > (limit := limits.completion_max_bytes(level, is_step=request.HasField("step"))):
+    if len(result) > (limit := limits.completion_max_bytes(is_step=request.HasField("step"))):
         raise InvalidField(
             f"{len(result):,} bytes are too many; at most {limit:,} are allowed", field="result", limit=str(limit)
         )
@@ -229,10 +208,6 @@ def _complete_command(
         validate.check_id(step.execution_id, "step.execution_id")
         check_error(step.error)
     return make(namespace=namespace, key=key, token=token, result=result, step=step)
-
-
-def _is_large_step(completion: dedup_pb2.CompleteRequest) -> bool:
-    return completion.HasField("step") and len(completion.result) > limits.SMALL_RESULT_MAX_BYTES
 
 
 def _put_of(request: dedup_pb2.CompleteRequest, namespace: str) -> command_pb2.KeyPut:

@@ -46,10 +46,9 @@ class FailureListing:
         request = self._request
         with store.read() as view:
             wanted = resolved_execution_filter(view, request.filter)
-            has_ranking = not execution_index.unindexed_until(view)
-        if request.ranked and has_ranking and not request.page_token and can_rank(wanted):
+        if request.ranked and not request.page_token and can_rank(wanted):
             ranking, table = await ranker.rank(wanted, self._paging.limit, request.read)
-            # The table does not know the id of an earlier level.
+            # The table does not know the ids of groups that earlier releases wrote, so the search finds those.
             if ranking.groups or not wanted.failure_group:
                 return ListFailureGroupsResponse(
                     groups=await asyncio.to_thread(self._ranked_groups, store, ranking),

@@ -17,7 +17,6 @@ from raftsched.state.commands.dedup import is_step_key
 from raftsched.state.queries import key_values
 from raftsched.state.results import KeyClaimed
 from raftsched.store import keys
-from raftsched.store.environment import level_of
 from raftsched.store.executions import dedup_rows, set_rows
 from raftsched.store.executions.dedup_rows import Name, Named
 from raftsched.v1 import job_pb2
@@ -67,7 +66,7 @@ class KeyReads(LongPolls[tuple[str, str]]):
             return None
         await self._gate.wait_readable(_CURRENT, context)
         with self._core.store.read() as view:
-            places = dedup_rows.places_of(view, level_of(view), claims)
+            places = dedup_rows.places_of(view, claims)
             found = {place: row for place, row in dedup_rows.read(view, places).items() if row.completed}
         now_ms = self._now_ms()
         if any(row.is_apart or row.expiry_ms <= now_ms for row in found.values()):

@@ -72,7 +72,6 @@ class ResultWaits(LongPolls[int]):
             reader = OutcomeReader(view)
             if (ended := [*wait.find_ended(reader, stale)]) or is_last:
                 return wait.response(reader, ended, view.state().applied_index)
-        # Level 1 has no events.
         if reader.saw_replay:
             self._polled.add(wait)
         return None

@@ -194,8 +194,6 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         self, request: execution_pb2.CancelExecutionRequest, context: RpcContext
     ) -> execution_pb2.CancelExecutionResponse:
         check_id(request.id)
-        if request.abandon:
-            pass
         cancel = command_pb2.Command(
             cancel_execution=command_pb2.CancelExecution(execution=request.id, abandon=request.abandon),
             once=once(request, "execution", request.id),
@@ -258,11 +256,8 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         self, request: execution_pb2.ReplayDeadLettersRequest, context: RpcContext
     ) -> execution_pb2.ReplayDeadLettersResponse:
         ids = _dead_letter_ids(request)
-        if request.keep_progress:
-            pass
-        if request.afresh:
-            if request.keep_progress:
-                raise InvalidField("excludes keep_progress: a replay either continues or starts afresh", field="afresh")
+        if request.afresh and request.keep_progress:
+            raise InvalidField("excludes keep_progress: a replay either continues or starts afresh", field="afresh")
         if request.from_entry:
             _check_from_entry(request)
         replay = command_pb2.ReplayDeadLetters(

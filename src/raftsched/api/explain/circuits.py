@@ -8,7 +8,6 @@ from raftsched.state.memory.catalog import Profile
 from raftsched.state.queries.circuits import ScopeNames
 from raftsched.state.scheduler.circuits import OpenCircuit
 from raftsched.state.scheduler.limits import lane_slots
-from raftsched.store.environment import View
 from raftsched.v1.explain_pb2 import Explanation
 
 FIX_FAILURES = "fix the cause of the failures"
@@ -27,15 +26,14 @@ def circuits_first(found: list[Explanation]) -> list[Explanation]:
     return sorted(found, key=lambda one: [reason_of(one) not in group for group in (_STOPS, circuits, ejections)])
 
 
-def closing_advice(view: View, remedy: str, scope: str, name: str) -> tuple[str, str]:
+def closing_advice(remedy: str, scope: str, name: str) -> tuple[str, str]:
     """Returns the next step for an open circuit, which begins with `remedy`, and its command."""
     command = command_with_name(f"circuit close {scope}", name)
     return f"{remedy}; one success closes the circuit, or close it once the cause is fixed", command
 
 
-def describe_pace(view: View, names: ScopeNames) -> str:
-    effect = "only probes start"
-    return f"the {names.describe()} is paced: its attempts keep failing, so {effect}"
+def describe_pace(names: ScopeNames) -> str:
+    return f"the {names.describe()} is paced: its attempts keep failing, so only probes start"
 
 
 def strictest_circuit(ctx: ExplainContext, profile: Profile) -> OpenCircuit | None:
@@ -49,7 +47,7 @@ def explain_circuit(ctx: ExplainContext, profile: Profile, subject: str) -> Iter
     if (circuit := strictest_circuit(ctx, profile)) is None:
         return
     names = ScopeNames.read(ctx.view, circuit.scope)
-    advice = closing_advice(ctx.view, FIX_FAILURES, *names.owner)
+    advice = closing_advice(FIX_FAILURES, *names.owner)
     if circuit.is_breaker:
         summary = (
             f"{subject} because the circuit breaker of the {names.describe()} has been open for"
@@ -57,4 +55,4 @@ def explain_circuit(ctx: ExplainContext, profile: Profile, subject: str) -> Iter
         )
         yield make_explanation("CIRCUIT_OPEN", summary, *advice)
     else:
-        yield make_explanation("HANDLER_PACED", f"{subject} because {describe_pace(ctx.view, names)}", *advice)
+        yield make_explanation("HANDLER_PACED", f"{subject} because {describe_pace(names)}", *advice)

@@ -6,24 +6,23 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.queries.ejections import EjectedWorker, by_proof, ejected_workers, narrowed
 from raftsched.state.queries.executions import ExecutionRecord, attempts_of
-from raftsched.store.environment import View
 from raftsched.v1.explain_pb2 import Explanation
 
 _MAX_WORKERS = 3
 
 
-def ejection_advice(view: View, worker: EjectedWorker) -> tuple[str, str]:
+def ejection_advice(worker: EjectedWorker) -> tuple[str, str]:
     """Returns the next step and its command. Only a worker that is proven broken is blamed."""
     remedy = "read that worker's log, then repair or restart it" if worker.is_proven else "read the jobs' errors"
-    return closing_advice(view, remedy, "worker", worker.name)
+    return closing_advice(remedy, "worker", worker.name)
 
 
 def ejections_of_queue(ctx: ExplainContext, queue: str) -> list[Explanation]:
-    return _explanations(ctx, narrowed(ejected_workers(ctx.view), lambda pool, _: pool.queue == queue))
+    return _explanations(narrowed(ejected_workers(ctx.view), lambda pool, _: pool.queue == queue))
 
 
 def ejections_of_profile(ctx: ExplainContext, profile: Profile) -> list[Explanation]:
-    return _explanations(ctx, _ejected_for(ctx, profile))
+    return _explanations(_ejected_for(ctx, profile))
 
 
 def ejections_of_execution(ctx: ExplainContext, record: ExecutionRecord) -> list[Explanation]:
@@ -31,7 +30,7 @@ def ejections_of_execution(ctx: ExplainContext, record: ExecutionRecord) -> list
     if workers and record.row.status != ExecutionState.PENDING:
         failed_on = {attempt.worker for attempt in attempts_of(ctx.view, record) if attempt.error}
         workers = [worker for worker in workers if worker.name in failed_on]
-    return _explanations(ctx, workers)
+    return _explanations(workers)
 
 
 def _ejected_for(ctx: ExplainContext, profile: Profile) -> list[EjectedWorker]:
@@ -40,7 +39,7 @@ def _ejected_for(ctx: ExplainContext, profile: Profile) -> list[EjectedWorker]:
     return [one for one in workers if ctx.machine.handlers_of(one.session).serves(settings.namespace)]
 
 
-def _explanations(ctx: ExplainContext, workers: list[EjectedWorker]) -> list[Explanation]:
+def _explanations(workers: list[EjectedWorker]) -> list[Explanation]:
     proven, unproven = by_proof(workers)
     shown = (proven + unproven)[:_MAX_WORKERS]
-    return [make_explanation("WORKER_EJECTED", one.describe(), *ejection_advice(ctx.view, one)) for one in shown]
+    return [make_explanation("WORKER_EJECTED", one.describe(), *ejection_advice(one)) for one in shown]

@@ -174,7 +174,7 @@ def _retired(ctx: ExplainContext, job: JobRecord, name: str) -> Explanation | No
     """Explains a job that `raftsched apply` has replaced or pruned. Returns None for any other job.
 
     Two sources show a retirement. The audit record says who and when, but expires. A flag that is stored with the job
-    does not expire, but exists only from cluster level 3 on. A cancelled job without such a record also gets None, so
+    does not expire, but rows that earlier releases wrote may lack it. A cancelled job with neither also gets None, so
     that it is explained as cancelled.
     """
     packed_job, record = keys.pack_id(job.id), retirement(ctx.view, job.id)

@@ -102,5 +102,4 @@ def _advice_on_children(ctx: ExplainContext, record: ExecutionRecord, journal: S
         remedy = "see which children failed and fix the cause; replaying this parent also replays their dead letters"
         return f"{remedy}, but no child that was cancelled or discarded, or whose failure it has handled", tree
     remedy = "fix the cause and replay it; its failed children stay failed, because it has cancelled or handled them"
-    start_over = _AFRESH
-    return f"{remedy}. Or {start_over}", f"execution journal {record.id}" if record.journal else tree
+    return f"{remedy}. Or {_AFRESH}", f"execution journal {record.id}" if record.journal else tree

@@ -4,8 +4,7 @@ The possible *obstacles* are a paused queue, missing workers, a concurrency or r
 A concurrency key limits how many executions of the jobs with that key run at once. An execution without an obstacle
 waits behind work of higher priority, or for a free worker.
 
-The glossary defines *lane* and *profile*. Levels 1 to 3 store ready executions in ranges, and a *mixed range* has those
-of many lanes that fired at once.
+The glossary defines *lane* and *profile*.
 """
 
 from collections.abc import Iterator
@@ -35,7 +34,7 @@ _REMEDIES = {
     UnservedReason.WORKER: ("NO_WORKER", "start a worker for this queue, or correct the job's queue"),
     UnservedReason.NAMESPACE: ("NO_WORKER", "start a worker with a token for this namespace"),
     UnservedReason.HANDLER: ("NO_HANDLER", "start a worker with this handler, or correct the job's handler"),
-    UnservedReason.LARGE_PAYLOAD: ("NO_WORKER", "start a worker of release 0.5.0 or later with this handler"),
+    UnservedReason.LARGE_PAYLOAD: ("NO_WORKER", "start a worker with this handler that accepts large payloads"),
 }
 
 

@@ -19,13 +19,13 @@ def pace_problems(view: View, machine: Machine) -> list[HealthProblem]:
 
 def _describe(view: View, slot: int, circuit: OpenCircuit) -> HealthProblem:
     names = ScopeNames.read(view, circuit.scope)
-    next_step, command = closing_advice(view, FIX_FAILURES, *names.owner)
+    next_step, command = closing_advice(FIX_FAILURES, *names.owner)
     # `circuit` may be newer than the view, which then lacks its latest failure. The stored row matches the view.
     row = view.get(view.tables.meta, work_key(slot))
     attempts = shared_attempts.newest_first(view, Circuit.unpack(row).execution if row else circuit.failed_execution)
     return problem(
         "HANDLER_PACED",
-        sentence(describe_pace(view, names)),
+        sentence(describe_pace(names)),
         sentence(next_step),
         command,
         since_ms=circuit.opened_ms,

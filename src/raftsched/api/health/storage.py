@@ -1,7 +1,6 @@
 """Describes the members' disk forecasts and the size budget for the health report, and finds their problems."""
 
 import math
-from functools import partial
 
 from raftsched.api.health.problems import problem
 from raftsched.api.jobs.messages import optional_duration, optional_timestamp
@@ -13,7 +12,6 @@ from raftsched.model.growth import Part
 from raftsched.model.limits import DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS
 from raftsched.model.phrases import counted, listed, rough_size
 from raftsched.model.size_budget import STAGES
-from raftsched.store.checksums import coverage
 from raftsched.store.environment import View
 from raftsched.store.meta import eviction_rows
 from raftsched.store.sizes import part_bytes, table_bytes
@@ -23,7 +21,6 @@ _NO_FIT = (
     "A shorter `max_age` would not help. Look for waiting jobs, dead letters and dedup keys, and for"
     " jobs with a retention of their own, or enlarge the disks."
 )
-_LACKS_CHECKSUMS = "Some old rows still lack their checksums, which are added only while every disk has room."
 
 
 def assess_storage(known: ClusterView, view: View, now_ms: int) -> tuple[Storage, list[HealthProblem]]:
@@ -33,8 +30,6 @@ def assess_storage(known: ClusterView, view: View, now_ms: int) -> tuple[Storage
     is_shortened = eviction_rows.is_shortened(view, now_ms, budget.max_age_ms)
     limit = f"a size budget of {rough_size(budget.budget_bytes)}" if budget.budget_bytes else "no size budget"
     sentences, problems = [f"The state takes {rough_size(view.used_bytes)}, and has {limit}."], []
-    if coverage.read(partial(view.get, view.tables.meta)) != coverage.END:
-        sentences.append(_LACKS_CHECKSUMS)
     if is_shortened:
         sentences.append(_shortened(view, now_ms))
     if budget.is_unmet and (budget.is_exhausted or not budget.warning):

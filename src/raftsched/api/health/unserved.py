@@ -112,7 +112,7 @@ def unserved_problems(
                 "NO_WORKER", summary, "Start a worker with a token for this namespace.", show, queue=one.queue
             )
         if one.lack is UnservedReason.LARGE_PAYLOAD:
-            return problem("NO_WORKER", summary, "Start a worker of release 0.5.0 or later.", show, queue=one.queue)
+            return problem("NO_WORKER", summary, "Start a worker that accepts large payloads.", show, queue=one.queue)
         remedy = "Start a worker with this handler, or correct the jobs' handler."
         return problem("NO_HANDLER", summary, remedy, show, queue=one.queue, handler=one.handler)
 

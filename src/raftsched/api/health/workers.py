@@ -103,7 +103,7 @@ def without_workers_faults(view: View, failing: Failing, ejected: Sequence[Eject
 def _describe(view: View, worker: EjectedWorker) -> HealthProblem:
     pool, first = min(worker.ejections.items(), key=lambda item: item[1].opened_ms)
     attempts = shared_attempts.newest_first(view, first.execution)
-    next_step, command = ejection_advice(view, worker)
+    next_step, command = ejection_advice(worker)
     return problem(
         "WORKER_EJECTED" if worker.is_proven else "WORKER_PROBED",
         sentence(worker.describe()),

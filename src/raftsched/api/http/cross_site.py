@@ -63,7 +63,7 @@ async def member_origins(core: Core) -> set[str]:
 
 
 def cors_headers(origin: str) -> dict[str, str]:
-    exposed = "ETag, Link, Location, Raftsched-Warning, Retry-After"
+    exposed = "ETag, Link, Location, Retry-After"
     return {"Access-Control-Allow-Origin": origin, "Access-Control-Expose-Headers": exposed}
 
 

@@ -13,7 +13,6 @@ from aiohttp import web
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.http.calls import CallContext
-from raftsched.api.http.input_warnings import warn
 from raftsched.api.http.problems import Problem, invalid
 from raftsched.api.http.route import Route
 from raftsched.api.jobs.names import id_of
@@ -29,12 +28,6 @@ from raftsched.store.jobs.declarations import find_workflow
 from raftsched.v1 import job_pb2
 
 _ID_MAX_DIGITS = len(str(keys.MAX_ID))
-# A write is refused if its digits are ambiguous, or if its id is outside the given namespace. A GET instead uses the
-# id, and gets one of these warnings, by the query parameter concerned.
-_READ_WARNINGS = {
-    "by": "by: the digits in the path are read as an id but are also a name; choose with ?by=id or ?by=name",
-    "namespace": "namespace: is ignored because the id in the path belongs to another namespace",
-}
 
 
 async def id_in_path(
@@ -70,10 +63,7 @@ async def id_in_path(
     try:
         return None if found.means_name(namespace, "?by=") else number
     except InvalidField as error:
-        if route.verb != "GET":
-            raise _refusal(error.field, error.message) from None
-        warn(_READ_WARNINGS[error.field])
-        return number
+        raise _refusal(error.field, error.message) from None
 
 
 def _id_of_name(view: View, kind: str, namespace: str, name: str) -> int:

@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from contextvars import copy_context
 from functools import partial
 from typing import Any, TypeVar
 from urllib.parse import quote
@@ -12,7 +11,7 @@ from urllib.parse import quote
 from aiohttp import web
 
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.http import bodies, input_warnings
+from raftsched.api.http import bodies
 from raftsched.api.http.access import Access
 from raftsched.api.http.calls import LocalCalls, grpc_path
 from raftsched.api.http.connection import MAX_CONNECTIONS
@@ -75,17 +74,13 @@ class Transcoder:
         max_bytes = bodies.max_bytes_of(grpc_path(route.method))
         async with self._bodies.receive(request, max_bytes) as body:
             try:
-                with input_warnings.collecting() as warnings:
-                    response = await self._serve(route, request, variables, body, grant.namespace if grant else "")
+                return await self._serve(route, request, variables, body, grant.namespace if grant else "")
             except Problem as problem:
                 if problem.field:
                     await _convert(self._reader, len(body), partial(locate, problem, route, request, body))
                 if _suggests_other_route(problem, route, body):
                     refuse_other_verb(route, request.rel_url.raw_path)
                 raise
-        for warning in sorted(warnings):
-            response.headers.add(input_warnings.HEADER, warning)
-        return response
 
     async def _serve(
         self, route: Route, request: web.Request, variables: dict[str, str], body: bytes, caller_namespace: str
@@ -172,8 +167,7 @@ async def _resolve_job(jobs: JobCalls, job: int | str, route: Route, request: we
 async def _convert(thread: ThreadPoolExecutor, size_bytes: int, work: Callable[[], T]) -> T:
     if size_bytes < THREAD_FROM_BYTES:
         return work()
-    # The copy of the context lets `work` add input warnings to its request.
-    return await asyncio.wrap_future(thread.submit(copy_context().run, work))
+    return await asyncio.wrap_future(thread.submit(work))
 
 
 def _response(route: Route, request: web.Request, response: Any, recent: Sequence[Any] | None) -> web.Response:

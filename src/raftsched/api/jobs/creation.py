@@ -16,7 +16,7 @@ from raftsched.api.schedules.recurrence import calendars_for, has_exclusions, no
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.inputs.validate import SEND_LESS
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.state.rules.occurrences.calendars import FindCalendar, calendar_finder, or_empty
 from raftsched.state.rules.requests.idempotency_keys import first_used_ms
@@ -41,12 +41,11 @@ def convert_request(
     now_ms: int,
     find: FindCalendar,
     naming: command_pb2.Naming | None = None,
-    level: int = levels.FIRST,
 ) -> command_pb2.Command:
     """Validates a create request as of `now_ms`, and returns its command. Raises InvalidField.
 
     `naming` has the job ids that upstream names in the request resolved to, which the command stores for retries (see
-    `names.py`). `level` is the cluster's level; the packed form of batches needs level 2.
+    `names.py`).
     """
     request_id = key_of(request)
     batch = isinstance(request, job_pb2.BatchCreateJobsRequest)

@@ -7,7 +7,6 @@ the state is converted as a batch of one.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 from functools import lru_cache, partial
 from typing import TypeVar
 
@@ -30,7 +29,6 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import (
     IdempotencyConflict,
     InvalidField,
-    NodeTooOld,
     RaftschedError,
 )
 from raftsched.model.wire_format import with_length
@@ -62,7 +60,7 @@ class Creator:
         """Creates all jobs or none. Raises IdempotencyConflict, NameTaken, InvalidField, and the gate's errors."""
         command = await self._convert(request, request.jobs, context)
         if command.create_jobs.HasField("job_keys"):
-            _restrict_keys(command, await self._key_queues(request.jobs, context))
+            _restrict_keys(command, await allowed_queues(self._gate, context, request.jobs))
         result = await self._gate.submit(command, context, ops=batch_cost(command.create_jobs, request.jobs))
         if isinstance(result, KeyConflict):
             return await self._repeated(request.jobs, result, context, batch=True)
@@ -86,7 +84,7 @@ class Creator:
         if not admission.try_enter(cost):
             await admission.enter(sends[0].job.namespace or DEFAULT_NAMESPACE, cost, remaining_s(context))
         try:
-            queues = await self._key_queues([send.job for send in sends], context) if has_keys else ()
+            queues = await allowed_queues(self._gate, context, [send.job for send in sends]) if has_keys else ()
             if are_one_offs and not has_bulky and not self._gate.may_refuse():
                 applied = await self._batches.submit(sends, queues, context)
             else:
@@ -138,15 +136,8 @@ class Creator:
         context: RpcContext,
     ) -> command_pb2.Command:
         naming = await resolve_upstreams(self._gate, request, jobs, context)
-        convert = partial(convert_request, request, naming=naming, level=self._core.machine.level)
+        convert = partial(convert_request, request, naming=naming)
         return await creation_command(self._gate, context, convert, jobs, request.request_id, self._wall_ms())
-
-    async def _key_queues(self, jobs: Sequence[job_pb2.Job], context: RpcContext) -> Sequence[str]:
-        """Waits for the level of job keys, and returns the queues to which the caller's keys are restricted."""
-        # If the level stays too low, the gate refuses only the commands with keys.
-        with suppress(NodeTooOld):
-            pass
-        return await allowed_queues(self._gate, context, jobs)
 
     async def _resolve_conflict(self, send: Send, conflict: KeyConflict, context: RpcContext) -> Applied:
         repeated = await _or_error(partial(self._repeated, batch=False), [send.job], conflict, context)

@@ -38,10 +38,9 @@ def describes_jobs(
     """
     if len(jobs) != len(job_ids):
         return False
-    # If the jobs were created at cluster level 1, the first request may have gone to a node of release 0.1.0, which
-    # does not support delays. The client then converted the delays to absolute times, by its own clock and possibly
-    # several retries earlier. So the stored times may be off by up to a minute.
-    slack_ms = limits.MINUTE_MS if any(map(delays.has_any, jobs)) and _is_of_level_1(view, job_ids[0]) else 0
+    # In rows that earlier releases wrote before nodes knew delays, the client has converted them to absolute times, by
+    # its own clock and possibly several retries earlier. So the stored times may be off by up to a minute.
+    slack_ms = limits.MINUTE_MS if any(map(delays.has_any, jobs)) and _predates_delays(view, job_ids[0]) else 0
     for job, job_id in zip(jobs, job_ids, strict=True):
         record = get_whole_job(view, job_id)
         if record is None:
@@ -84,8 +83,8 @@ def describes_workflow(view: View, nodes: Sequence[workflow_pb2.WorkflowNode], j
     return describes_jobs(view, jobs, job_ids, workflow=workflow)
 
 
-def _is_of_level_1(view: View, job_id: int) -> bool:
-    last_id = int.from_bytes(view.get(view.tables.meta, meta_keys.META_LAST_JOB_OF_LEVEL_1) or b"")
+def _predates_delays(view: View, job_id: int) -> bool:
+    last_id = int.from_bytes(view.get(view.tables.meta, meta_keys.META_LAST_JOB_BEFORE_DELAYS) or b"")
     return job_id <= last_id
 
 

@@ -188,8 +188,7 @@ async def _trigger_content_type(gate: CoreGate, request: job_pb2.TriggerJobReque
 
     A stated `content_type` always wins. An SDK may instead send `derived_content_type`, JSON or plain text, according
     to how it encoded the value. That is used only if the job's own type does not suit the payload, as with a JSON job
-    and a text that is not JSON. The request's job name must already be resolved to an id. Raises InvalidField, and
-    NodeTooOld for a `content_type` below cluster level 3.
+    and a text that is not JSON. The request's job name must already be resolved to an id. Raises InvalidField.
     """
     if request.content_type:
         if not request.HasField("payload"):

@@ -58,7 +58,7 @@ async def resolve_job(gate: CoreGate, request: Any, id_path: str, context: RpcCo
     """Replaces the job name in the request, if it has one, by the job's id in the field `id_path`.
 
     Returns the Naming to put into the request's command, or None if the request has no name or no request id. Raises
-    InvalidField, JobNotFound and NodeTooOld.
+    InvalidField and JobNotFound.
     """
     parent, _, id_field = id_path.rpartition(".")
     id_message = getattr(request, parent) if parent else request
@@ -101,8 +101,7 @@ async def _look_up(
 
     `fields` maps each name to its field path, for errors.
     """
-    if request_id := getattr(request, "request_id", ""):
-        pass
+    request_id = getattr(request, "request_id", "")
     await gate.wait_readable(getattr(request, "read", job_pb2.ReadOptions(linearizable=True)), context)
 
     def read_view() -> tuple[dict[Name, int], command_pb2.Naming | None]:

@@ -179,7 +179,7 @@ def _expire(calls: Sequence[_Call]) -> None:
 
 def _read_each(sends: Sequence[_Valid], view: View, created: Result) -> list[_Read]:
     assert isinstance(created, CreatedEach)
-    applied, gaps = list[_Read](), id_gaps.in_force(view)
+    applied, gaps = list[_Read](), id_gaps.read(view)
     for (profile, payload, job_key, id_only), result in zip(sends, created.results, strict=True):
         if isinstance(result, JobsCreated) and result.rows and not (id_only or job_key):
             job = result.job_ids[0]

@@ -3,5 +3,5 @@
 * `edits` validates a request, and `commands` builds the command for its edits.
 * `submitting` brings edits into the log. Concurrent single changes share a command.
 * `listing` reads a task's schedules, and `refreshing` compares them with the task's settings.
-* `earlier_requests` translates the Apply requests by which release 0.6.0 changes a named schedule.
+* `stored_requests` translates the Apply requests by which old outbox rows change a named schedule.
 """

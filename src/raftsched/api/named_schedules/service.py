@@ -38,8 +38,7 @@ class NamedSchedules:
         validate.check_request_id(request_id := key_of(request))
         is_large = len(request.changes) >= THREAD_FROM_JOBS
         changes = await run_until_abandoned(partial(Changes, request)) if is_large else Changes(request)
-        await self._require_level(context)
-        # The key is that of an Ensure, so a change that was made below level 7 is not made again.
+        # The key is that of an Ensure, under which earlier releases wrote the request ids of such changes.
         about = declared_keys.about_job(changes.namespace, changes.edits[0].name) + changes.edits[0].after.hex()
         return await self.apply(changes, Once(about=about, key=request_id, fingerprint=changes.fingerprint), context)
 
@@ -91,7 +90,6 @@ class NamedSchedules:
             if name not in refreshing.TASK_SETTINGS:
                 known = ", ".join(sorted(refreshing.TASK_SETTINGS))
                 raise InvalidField(f"is not a setting of a task; those are {known}", field=f"settings[{at}]")
-        await self._require_level(context)
         response = job_pb2.RefreshSchedulesResponse()
         edits = await self._gate.read(
             partial(refreshing.plan_page, request, response, self._wall_ms()), _CURRENT, context
@@ -113,7 +111,6 @@ class NamedSchedules:
         self, request: job_pb2.CheckSchedulesRequest, context: RpcContext
     ) -> job_pb2.CheckSchedulesResponse:
         namespace, groups_of = _checked_namespace(request.namespace), self._gate.core.machine.worker_groups_of
-        await self._require_level(context)
 
         def read(view: View) -> job_pb2.CheckSchedulesResponse:
             needs = [
@@ -125,9 +122,6 @@ class NamedSchedules:
             return job_pb2.CheckSchedulesResponse(needs=[one for one in needs if one.refresh or one.queues])
 
         return await self._gate.read(read, job_pb2.ReadOptions(), context)
-
-    async def _require_level(self, context: RpcContext) -> None:
-        """Raises NodeTooOld. It does not wait for the level, because the SDK then makes the call of 0.6.0 instead."""
 
 
 def _checked_namespace(namespace: str) -> str:

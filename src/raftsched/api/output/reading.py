@@ -30,12 +30,13 @@ PATIENCE_S = 5.0
 # A worker has long forgotten an attempt that ended this long ago.
 _FORGOTTEN_AFTER_MS = 60_000
 _ENDS_WAITS = ENDS_STREAMS | {cluster_pb2.NODE_HEALTH_NO_QUORUM: NoQuorum}
-_CURSOR = re.compile(r"([0-9]{1,19})\.([0-9]{1,16})\.([0-5])")
+_CURSOR = re.compile(r"([0-9]{1,19})\.([0-9]{1,16})\.([02-5])")
 
 
 class _Remark(IntEnum):
+    """The numbers are part of cursors, which any node must understand."""
+
     NONE = 0
-    LEVEL = 1
     UNSUPPORTED = 2
     SILENT = 3
     CHECKPOINT = 4
@@ -44,7 +45,6 @@ class _Remark(IntEnum):
 
 _REMARKS = {
     _Remark.NONE: "",
-    _Remark.LEVEL: "Live output needs cluster level 6, so the output appears when the attempt has ended.",
     _Remark.UNSUPPORTED: "This worker serves no live output. If it keeps any, that appears after the attempt.",
     _Remark.SILENT: "The worker cannot be reached, so its latest output may be missing.",
     _Remark.CHECKPOINT: "The worker has sent no final output, so this ends with its last checkpoint.",

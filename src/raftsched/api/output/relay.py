@@ -21,7 +21,7 @@ _REMEMBERED_ROUTES = 1_000
 
 
 class OutputRelay:
-    """Only the event loop uses it. It must not be asked below level 6, where a peer may not know the messages."""
+    """Only the event loop uses it."""
 
     def __init__(self, core: Core, hub: WorkerHub) -> None:
         self._core, self._hub = core, hub

@@ -75,7 +75,7 @@ class HandlerStats:
     async def page(
         self, request: queue_pb2.ListHandlerStatsRequest, context: RpcContext
     ) -> queue_pb2.ListHandlerStatsResponse:
-        """Raises InvalidField and NodeTooOld."""
+        """Raises InvalidField."""
         length_ms = _check(request)
         scope = repr((request.namespace, request.handler, request.text, request.order, length_ms))
         paging = Paging(request, Listing.HANDLER_STATS, scope.encode())

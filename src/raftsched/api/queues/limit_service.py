@@ -14,7 +14,6 @@ from raftsched.api.core_gate import CoreGate
 from raftsched.api.search.paging import (
     Listing,
     decode_text_token,
-    decode_token,
     encode_text_token,
     page_size,
 )
@@ -23,7 +22,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.queries.circuits import open_handlers
-from raftsched.state.queries.limits import LimitRecord, get_limit, limit_name, list_limits
+from raftsched.state.queries.limits import LimitRecord, get_limit, list_limits
 from raftsched.state.results import CircuitsClosed, LimitStored
 from raftsched.state.scheduler.limits import ALL_HANDLERS_KEY, DEFAULT_KEY
 from raftsched.store import keys
@@ -57,10 +56,6 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
 
     async def PutLimit(self, request: limit_pb2.PutLimitRequest, context: RpcContext) -> limit_pb2.PutLimitResponse:
         command = put_command(request.limit)
-        if command.circuit_breaker:
-            pass
-        if command.ignore_streaks:
-            pass
         put = command_pb2.Command(put_limit=command, once=once(request, "limit", command.scope, command.name))
         stored = await self._gate.submit(put, context)
         if isinstance(stored, LimitStored):
@@ -88,11 +83,11 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
 
         def read_view(view: View) -> limit_pb2.ListLimitsResponse:
             page = list_limits(
-                view, self._gate.core.machine.leased_under, after=_position(view, request.page_token), limit=limit
+                view, self._gate.core.machine.leased_under, after=_position(request.page_token), limit=limit
             )
             return limit_pb2.ListLimitsResponse(
                 limits=self._messages(view, *page.items),
-                next_page_token=_token(view, page.items[-1]) if page.next is not None else "",
+                next_page_token=_token(page.items[-1]) if page.next is not None else "",
                 index=view.state().applied_index,
             )
 
@@ -195,22 +190,16 @@ def _message(record: LimitRecord, open_circuits: int) -> limit_pb2.Limit:
     )
 
 
-def _token(view: View, last: LimitRecord) -> str:
-    """Returns the page token that continues after `last`.
-
-    At cluster level 1, the token has the number under which the limit's name is stored. From level 2 on it has the name
-    itself, because that number may be freed if the limit is deleted between two pages.
-    """
+def _token(last: LimitRecord) -> str:
+    """Returns the page token that continues after `last`. It has the name, because the name's number may be freed."""
     return encode_text_token(Listing.LIMITS, b"", chr(last.scope) + last.name)
 
 
-def _position(view: View, token: str) -> tuple[int, str] | None:
-    """Returns the scope and name in a page token of either form, or None for the first page. Raises InvalidField."""
-    numbers = decode_token(token.partition(".")[0] or token, Listing.LIMITS, b"")
-    if numbers is None:
+def _position(token: str) -> tuple[int, str] | None:
+    """Returns the scope and name in a page token, or None for the first page. Raises InvalidField."""
+    if not token:
         return None
     text = decode_text_token(token, Listing.LIMITS, b"")
-    scope, name = (ord(text[0]), text[1:]) if text else (numbers[0], limit_name(view, *numbers))
-    if name is None or scope not in limit_pb2.LimitScope.values():
+    if not text or ord(text[0]) not in limit_pb2.LimitScope.values():
         raise InvalidField("The token is out of date; list again from the first page.", field="page_token")
-    return scope, name
+    return ord(text[0]), text[1:]

@@ -3,9 +3,9 @@
 An autoscaler divides the demand by one worker's slots, so this cap keeps the pool at its size. The number of leased
 executions would not: prefetching raises it to several times the slots, and a node that starves its workers lowers it.
 
-Workers before 0.6.0 do not state their slots, but a worker has at least as many as:
+A worker need not state its slots, but it has at least as many as:
 
-* the number that the cluster has stored, from level 6 on
+* the number that the cluster has stored
 * the most free slots that it has offered to any one node, which is all of them when it starts or runs out of work
 * its leased executions, unless it prefetches. This covers a worker that has been busy ever since it reconnected.
 """

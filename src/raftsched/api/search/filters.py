@@ -130,6 +130,5 @@ def _check_known(view: View, wanted: JobFilter | ExecutionFilter) -> None:
     interned_id(view, keys.NAMESPACE, wanted.namespace, "filter.namespace")
     interned_id(view, keys.QUEUE, wanted.queue, "filter.queue")
     interned_id(view, keys.HANDLER, wanted.handler, "filter.handler")
-    if parent := wanted.parent_job_id:
-        if job_table.get(view, keys.pack_id(parent)) is None:
-            raise JobNotFound(field="filter.parent_job_id", job_id=str(parent))
+    if (parent := wanted.parent_job_id) and job_table.get(view, keys.pack_id(parent)) is None:
+        raise JobNotFound(field="filter.parent_job_id", job_id=str(parent))

@@ -24,8 +24,7 @@ _TOKEN = re.compile(r"([1-9][0-9]{0,17})\.(.*)")
 def jobs_to_page(view: View, request: PagedRequest, namespace: str, name: str) -> set[int]:
     """Returns the ids of the name's current job and predecessors.
 
-    The job at which the previous page stopped is included even if it has lost the name since. Below cluster level 3,
-    returns no ids, so that `page_across` lists only the current job.
+    The job at which the previous page stopped is included even if it has lost the name since.
     """
     begun = get_job(view, int(token[1])) if (token := _TOKEN.fullmatch(request.page_token)) else None
     stays = {begun.id} if begun and begun.profile.namespace == (namespace or DEFAULT_NAME) else set()

@@ -72,8 +72,7 @@ def list_runs(graph: Graph, request: workflow_pb2.ListWorkflowRunsRequest) -> wo
         token = paging.token(runs[-1].scheduled_for_ms if len(runs) == limit else None)
         return [_run_message(current, run) for run in runs], token
 
-    spans_predecessors = request.HasField("name")
-    ids = [graph.id, *kept_workflows(graph.view, graph.id)] if spans_predecessors else []
+    ids = [graph.id, *kept_workflows(graph.view, graph.id)] if request.HasField("name") else []
     runs, token = page_across(request, graph.id, ids, read)
     return workflow_pb2.ListWorkflowRunsResponse(
         runs=runs, next_page_token=token, index=graph.view.state().applied_index

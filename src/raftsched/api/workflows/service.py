@@ -43,8 +43,7 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
 
         def convert(now_ms: int, find: FindCalendar) -> command_pb2.Command:
             refuse_unknown_fields(request)
-            command = create_workflow_command(request.nodes, request_id, now_ms, find)
-            return command
+            return create_workflow_command(request.nodes, request_id, now_ms, find)
 
         jobs = [node.job for node in request.nodes]
         command = await creation_command(self._gate, context, convert, jobs, request.request_id, self._wall_ms())

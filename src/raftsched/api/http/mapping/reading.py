@@ -6,7 +6,6 @@ Invalid input raises `Problem`, which becomes an HTTP error response that points
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from raftsched.api.http.input_warnings import warn
 from raftsched.api.http.mapping import json_text
 from raftsched.api.http.mapping.scalars import BASE64, TEXT, Field, Scalar, scalar_of
 from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, keys_of, map_value, shape_of
@@ -21,10 +20,10 @@ from raftsched.v1 import execution_pb2, job_pb2
 MAX_OBJECTS_IN_LIST = 100_000
 
 # In protobuf, zero means unset and selects the default. But a caller who writes 0 here may mean "no retries" or "no
-# growth", so it gets a warning.
-_ZERO_WARNINGS = {
-    "raftsched.v1.RetryPolicy.max_attempts": "max_attempts: 0 means the default of 3 attempts; send 1 for no retries",
-    "raftsched.v1.RetryPolicy.multiplier": "multiplier: 0 means the default of 2; send 1 for a constant delay",
+# growth", so it is refused.
+_REFUSED_ZEROS = {
+    "raftsched.v1.RetryPolicy.max_attempts": "must be at least 1, which means no retries; omit it for the default of 3",
+    "raftsched.v1.RetryPolicy.multiplier": "must be at least 1, which means no growth; omit it for the default of 2",
 }
 # The default encoding of a signal's value, by the key that has the value.
 _SIGNAL_ENCODINGS = {
@@ -54,8 +53,8 @@ def read_into(message: Any, document: Any, place: Place = ()) -> None:
             if value is not None:
                 set_path(message, shape.members[key], value, (*place, key))
                 # `set_path` has accepted the value, so for these fields it is a number or the text of one.
-                if (warning := _ZERO_WARNINGS.get(shape.members[key][-1].full_name)) and float(value) == 0:
-                    warn(warning)
+                if (advice := _REFUSED_ZEROS.get(shape.members[key][-1].full_name)) and float(value) == 0:
+                    raise invalid((*place, key), advice)
         elif key in known:
             inner.setdefault(known[key][0].name, {})[key] = value
         elif key == "type" and "cron_expr" in known:

@@ -36,7 +36,7 @@ def document_of(message: Any) -> dict[str, Any]:
             document |= _forms(key, value, getattr(message, "content_type", ""))
             if getattr(message, "encoding", None) in _RAW_ENCODINGS:
                 # The data was not encoded as JSON, so add its base64 and text forms. If it happens to parse as JSON,
-                # that form stays too, because programs for earlier releases read it.
+                # that form is given too.
                 document |= _raw_forms(key, value)
         else:
             document[key] = value

@@ -121,7 +121,6 @@ def _success(route: Route, response_schemas: Schemas) -> dict[str, Any]:
         ("Location", "The path of the new resource.", route.creates),
         ("ETag", "Changes with the job's settings; for If-Match.", "etag" in keys),
         ("Link", 'The next page, with rel="next".', "next_cursor" in keys and not route.has_body),
-        ("Raftsched-Warning", "Input that was accepted, but may be a mistake.", route.has_body or route.id_or_name),
     )
     return {
         "description": "The call succeeded.",

@@ -1,7 +1,8 @@
-"""Translates the Apply requests by which release 0.6.0 saves and removes a named schedule.
+"""Translates the Apply requests in outbox rows that earlier releases wrote, which save or remove a named schedule.
 
-There, each schedule is the only job of an application that is named after a hash of the job's name. A save applies that
-job, and a removal prunes the application. So a removal does not say the name, and NameFinder recovers it.
+A relay sends such a row as it is. In it, the schedule is the only job of an application that is named after a hash of
+the job's name. A save applies that job, and a removal prunes the application. So a removal does not say the name, and
+only a node can recover it, with NameFinder.
 """
 
 import threading
@@ -29,13 +30,15 @@ _HASH_BYTES = 8
 _PAIR_BYTES = _HASH_BYTES + keys.ID_BYTES
 
 
-class EarlierRequests:
+class StoredRequests:
+    """Serves those requests for one node."""
+
     def __init__(self, gate: CoreGate, schedules: NamedSchedules) -> None:
         self._gate, self._schedules = gate, schedules
         self._finder = NameFinder()
 
     async def apply(self, request: apply_pb2.ApplyRequest, context: RpcContext) -> apply_pb2.ApplyResponse | None:
-        """Carries out the request if it is the change of a named schedule, from level 7 on. Otherwise returns None."""
+        """Carries out the request if it is the change of a named schedule. Otherwise returns None."""
         if not _changes_schedule(request):
             return None
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
@@ -43,7 +46,7 @@ class EarlierRequests:
         request_id, response = key_of(request), apply_pb2.ApplyResponse(index=self._gate.response_index)
         with self._gate.core.store.read() as view:
             if is_taken(view, Once(about=declared_keys.about_job(request.namespace, name), key=request_id)):
-                # An attempt below level 7 has made the change.
+                # An earlier release has made the change, as an ordinary Apply.
                 return response
         handler, _, own_name = name.partition("@")
         change = job_pb2.ScheduleChange(handler=handler, name=own_name, remove=True)
