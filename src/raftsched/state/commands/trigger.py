@@ -5,7 +5,7 @@ The job's overlap policy applies to that run, unless the command sets `ignore_ov
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateForbids, OverlapRefused
-from raftsched.model.limits import CONTENT_TYPE_MAX_LENGTH, REQUEST_ID_MAX_LENGTH, PAYLOAD_MAX_BYTES
+from raftsched.model.limits import CONTENT_TYPE_MAX_LENGTH, PAYLOAD_MAX_BYTES, REQUEST_ID_MAX_LENGTH
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Triggered
 from raftsched.state.rules import traces

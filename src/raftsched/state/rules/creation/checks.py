@@ -168,7 +168,7 @@ def check_jobs(
         for number, (due_ms, schedule) in enumerate(zip(jobs.due_ms, jobs.schedules, strict=True)):
             if due_ms >= ends_ms[schedule]:
                 raise InvalidField("is not before the schedule's end", field=f"jobs[{number}].due_ms")
-    sizes, max_bytes = list(map(len, jobs.payloads)), limits.payload_max_bytes(context.level)
+    sizes, max_bytes = list(map(len, jobs.payloads)), limits.PAYLOAD_MAX_BYTES
     _check_each(sizes, max_bytes + 1, f"is larger than {max_bytes} bytes", "payload")
     if not any(jobs.names):
         return {}
