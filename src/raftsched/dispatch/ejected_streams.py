@@ -11,7 +11,7 @@ from collections.abc import Callable, Container, Mapping
 from raftsched.dispatch.ports import MachineViews
 from raftsched.dispatch.stream_groups import Group, Stream
 from raftsched.state.scheduler import ejected_offers
-from raftsched.store.queues.circuit_rows import Ejection, HandlerPool
+from raftsched.store.queues.circuit_rows import Circuit, HandlerPool
 
 # A plan looks at this many streams of ejected workers, which take turns.
 EXAMINED_AT_ONCE = 16
@@ -23,7 +23,7 @@ _BACKLOG_MS = 1_500
 IsDue = Callable[[int | None], bool]
 
 
-def _next_probe_ms(ejection: Ejection, ready_since_ms: int | None) -> int | None:
+def _next_probe_ms(ejection: Circuit, ready_since_ms: int | None) -> int | None:
     """Returns when the next probe is due, given since when the queue's oldest execution, if any, is ready."""
     beside_backlog_ms = ready_since_ms and max(ejection.earliest_lease_ms, ready_since_ms + _BACKLOG_MS)
     return min(filter(None, (beside_backlog_ms, ejection.spaced_probe_ms)), default=None)

@@ -12,7 +12,7 @@ from raftsched.state.commands.deadlines import Deferred
 from raftsched.state.results import Result
 from raftsched.state.rules.due_index.due_lanes import DueLanes
 from raftsched.state.scheduler.occupancy import Occupancy
-from raftsched.store.queues.circuit_rows import Ejection, HandlerPool
+from raftsched.store.queues.circuit_rows import Circuit, HandlerPool
 from raftsched.store.rows import SessionRow
 
 OnResult = Callable[[Result], None]
@@ -34,11 +34,10 @@ class MachineViews(Protocol):
 
     applied_index: int
     now_ms: int
-    level: int
     ready_by_queue: Mapping[str, int]
     total_ready: int
     shard_owners: tuple[int, ...]
-    ejections: Mapping[int, Mapping[HandlerPool, Ejection]]
+    ejections: Mapping[int, Mapping[HandlerPool, Circuit]]
     sessions: Mapping[int, SessionRow]
     occupancy: Occupancy
 

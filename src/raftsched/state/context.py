@@ -46,15 +46,12 @@ from raftsched.store.cursors import keys_with_prefix
 from raftsched.store.due.writing import DueIndex
 from raftsched.store.environment import Store, level_of
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.executions.writing import Executions
-from raftsched.store.jobs.names import NameWriter
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import META_REWIND, RewindRow
 from raftsched.store.queues.circuit_rows import HandlerPool
 from raftsched.store.queues.history_writer import HistoryWriter
 from raftsched.store.records.expiry_writer import ExpiryWriter
-from raftsched.store.unmigrated.executions import GroupReader
-from raftsched.store.unmigrated.migration import MigratingExecutions
+from raftsched.store.unmigrated.migration import open_executions
 from raftsched.store.writer import Writer
 from raftsched.v1 import audit_pb2
 
@@ -126,9 +123,7 @@ class ApplyContext:
         self.level = level_of(self.writer)
         self.feed = Feed(self.writer, self.catalog)
         self.due = DueIndex(self.writer)
-        self.names = NameWriter(self.writer)
-        has_groups = GroupReader(self.writer).has_any
-        self.executions: Executions = (MigratingExecutions if has_groups else Executions)(self.writer, self.feed)
+        self.executions = open_executions(self.writer, self.feed)
         self.schedules = ScheduleInterner(self.catalog, self.ticks)
         self.expiry = ExpiryWriter(self.writer)
         self.history = HistoryWriter(self.writer)

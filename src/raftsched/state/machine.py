@@ -75,7 +75,7 @@ from raftsched.store.jobs.dependency_rows import WorkKind
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import RewindRow
 from raftsched.store.placeholder import install_placeholder
-from raftsched.store.queues.circuit_rows import Ejection, HandlerPool
+from raftsched.store.queues.circuit_rows import Circuit, HandlerPool
 from raftsched.store.queues.ready_blocks import LOWEST_RANK
 from raftsched.store.settled import require_settled
 
@@ -116,7 +116,7 @@ class Machine:
     # The open worker sessions, by id. Other threads may look up a session, but must not iterate.
     sessions: Mapping[int, rows.SessionRow]
     # The ejected workers, by session and pool. Only the core thread may read it.
-    ejections: Mapping[int, Mapping[HandlerPool, Ejection]]
+    ejections: Mapping[int, Mapping[HandlerPool, Circuit]]
     # The slots and leases of the open sessions. Other threads may look up a session, but must not iterate.
     occupancy: Occupancy
     # The running totals of jobs, executions, dead letters and so on.

@@ -17,7 +17,6 @@ import xxhash
 from raftsched.model.errors import ImpossibleState
 from raftsched.store.checksums import coverage
 from raftsched.store.checksums.cursor import CheckedCursor
-from raftsched.store.checksums.layout import ABOVE_ALL_KEYS
 from raftsched.store.environment import TABLE_NAMES, Store, Tables, View, open_cursor
 from raftsched.store.files import large_values
 from raftsched.store.meta.meta_keys import META_CHECKSUMS, META_STATE
@@ -27,8 +26,6 @@ if TYPE_CHECKING:
     from raftsched.store.files.prefetch import Prefetcher
 
 DIGEST_BYTES = 16
-# `get_consecutive` looks keys up one by one if its runs average fewer rows than this.
-_FEWEST_CURSOR_MOVES = 4
 
 
 class Hash(Protocol):
@@ -67,7 +64,7 @@ class Writer:
         # The bytes of large values that the current log entry has read; the machine resets it. Rules add to it
         # themselves, because a read may count only if every replica makes it, whatever its caches contain.
         self.read_bytes = 0
-        # The bytes of old values that migrations have rewritten since the last commit; the machine resets it.
+        # The bytes of whole blocks (executions/repacking.py) rewritten since the last commit; the machine resets it.
         self.migrated_bytes = 0
 
     def take_digest(self, *salt: bytes) -> bytes:
@@ -121,26 +118,7 @@ class Writer:
         if (codec := self._store.codecs[table]).end:
             checked: CheckedCursor = open_cursor(self._store.write, self.tables, table, codec)
             return checked.get_each(wanted)
-        if self._has_large_values(table):
-            return large_values.LargeValueCursor(self._store.write.cursor(table)).get_each(wanted)
-        return list(map(self._store.write.cursor(table).get, wanted))
-
-    def get_consecutive(self, table: lmdb._Database, wanted: Sequence[bytes], counts: Sequence[int]) -> list[bytes]:
-        """Like `get_all`, for keys that form runs of adjacent rows. `counts` has the length of each run.
-
-        Stepping a cursor to the next row costs a third of a lookup.
-        """
-        if len(wanted) < _FEWEST_CURSOR_MOVES * len(counts):
-            return self.get_all(table, wanted)
-        cursor = self.cursor(table)
-        found: list[bytes] = []
-        for count in counts:
-            end = len(found) + count
-            if cursor.set_key(wanted[len(found)]):
-                found += islice(cursor.iternext(keys=False), count)
-            if len(found) != end or cursor.key() != wanted[end - 1]:
-                raise ImpossibleState("rows are missing that others refer to")
-        return found
+        return list(map(self.cursor(table).get, wanted))
 
     @cached_property
     def prefetcher(self) -> Prefetcher:
@@ -174,17 +152,8 @@ class Writer:
         return cursor
 
     def checked_cursor(self, table: lmdb._Database) -> CheckedCursor:
-        """Like `cursor`, with the further methods of this class at every level. The table must have no large values."""
+        """Like `cursor`, with the further methods of this class. The table must have no large values."""
         return CheckedCursor(self._store.write.cursor(table), self._store.codecs[table], has_large_values=False)
-
-    @property
-    def has_checksums(self) -> bool:
-        """Whether all rows have checksums, or are gaining them."""
-        return bool(self._store.codecs[self.tables.in_order[0]].end)
-
-    @property
-    def has_all_checksums(self) -> bool:
-        return self._store.codecs[self.tables.in_order[-1]].end == ABOVE_ALL_KEYS
 
     def checksum_position(self) -> coverage.Position:
         return coverage.read(partial(self.get, self.tables.meta))

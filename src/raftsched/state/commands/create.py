@@ -34,6 +34,7 @@ from raftsched.state.rules.requests import answers, idempotency_keys
 from raftsched.state.rules.requests.generated_ids import tags_of
 from raftsched.store import arrays, id_columns, keys
 from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs import names as job_names
 
 
 class CheckedJobs(NamedTuple):
@@ -133,7 +134,7 @@ def write_create(context: ApplyContext, checked: CheckedJobs) -> JobsCreated:
         workflows.write(context, command.nodes, job_ids[0])
     if names:
         packed_jobs = id_columns.split_ids(id_columns.pack_ids(job_ids))
-        context.names.put_many([*names], [packed_jobs[number] for number in names.values()])
+        job_names.put_many(context.writer, [*names], [packed_jobs[number] for number in names.values()])
         if context.writer.has_rows(context.tables.declared, declared_keys.RETIRING):
             for name, number in names.items():
                 overlap_links.link_by_name(context, *name, packed_jobs[number])

@@ -163,9 +163,7 @@ def _check(
 
 def _check_copies(context: ApplyContext, execution_rows: Iterable[bytes]) -> None:
     """A replay is atomic, so it cannot stop when its budget is spent."""
-    copied = (
-        row for row in execution_rows if keeps_payload(row) and not any(row[rows.EXECUTION_REPLAYED_AS])
-    )
+    copied = (row for row in execution_rows if keeps_payload(row) and not any(row[rows.EXECUTION_REPLAYED_AS]))
     sizes = (rows.number_at(row, rows.EXECUTION_PAYLOAD_BYTES) for row in copied)
     if sum(size for size in sizes if size > SMALL_PAYLOAD_MAX_BYTES) > _COPIED_MAX_BYTES:
         raise InvalidField(

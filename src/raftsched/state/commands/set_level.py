@@ -18,15 +18,13 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
 from raftsched.state.rules.circuits import of_workers
 from raftsched.store import keys
-from raftsched.store.checksums import coverage, migration
+from raftsched.store.checksums import coverage, new_store
 from raftsched.store.executions import journals
 from raftsched.store.formats import check_level, format_of_level
 from raftsched.store.meta import eviction_rows, meta_keys
 
 # The level whose SetLevel carries a new cluster's size budget.
 LEVEL_WITH_BUDGET = 5
-# More than the rows of a new store.
-_ALL_ROWS = 2_000
 
 
 def begin_cluster(context: ApplyContext, entry: bytes) -> None:
@@ -79,7 +77,7 @@ def _begin_journals(context: ApplyContext, command: command_pb2.SetLevel) -> Non
 
 
 def _begin_checksums(context: ApplyContext, _command: command_pb2.SetLevel) -> None:
-    migration.advance(context.writer, _ALL_ROWS)
+    new_store.add_checksums(context.writer)
 
 
 # What the rise to a level writes, besides the format. Up to the lowest level, the store is new.

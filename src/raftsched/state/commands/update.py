@@ -273,7 +273,7 @@ def _check_name_is_free(context: ApplyContext, job_row: bytes, namespace: str) -
 def _take_name(context: ApplyContext, packed_job: bytes, job_row: bytes, namespace: str) -> None:
     name = rows.JobRow.unpack(job_row).name
     if name:
-        context.names.put(namespace, name, packed_job)
+        job_names.put(context.writer, namespace, name, packed_job)
 
 
 def _payload(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bytes:
@@ -368,7 +368,7 @@ def _change_name_and_labels(
         if old:
             job_names.free(context.writer, namespace, old, packed_job)
         if new.name:
-            context.names.put(namespace, new.name, packed_job)
+            job_names.put(context.writer, namespace, new.name, packed_job)
     name = new.name if command.changes_name else old
     return rows.relabelled_job(job_row, name, new.labels.items())
 

@@ -89,7 +89,7 @@ def failure_group_of(view: View, execution: int, execution_row: bytes) -> Failur
 
 def own_group_id(view: View, execution: int, execution_row: bytes, group: FailureGroup) -> str:
     """Returns Execution.failure_group. One that an earlier release grouped by its error alone keeps that id."""
-    last_earlier = int.from_bytes(view.get(view.tables.meta, meta_keys.META_LAST_EXECUTION_OF_LEVEL_5) or b"")
+    last_earlier = int.from_bytes(view.get(view.tables.meta, meta_keys.META_LAST_GROUPED_BY_ERROR) or b"")
     if execution <= last_earlier and (failure := failure_of(view, execution, execution_row)):
         return earlier_group_of(failure.error_class, failure.error).id
     return group.id

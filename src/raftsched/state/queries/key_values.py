@@ -4,7 +4,7 @@ import math
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from raftsched.store.environment import View, level_of
+from raftsched.store.environment import View
 from raftsched.store.executions import dedup_rows, set_rows
 from raftsched.store.executions.dedup_rows import DedupRow, Name
 from raftsched.store.executions.set_rows import Member, SetRow

@@ -10,7 +10,7 @@ from raftsched.model.retry import CHILD_FAILED_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, attempts_of, get_execution
 from raftsched.store import keys
-from raftsched.store.environment import View, level_of
+from raftsched.store.environment import View
 from raftsched.store.executions import journal_cuts, journals, signal_rows
 from raftsched.store.executions.replays import keeps_payload
 from raftsched.store.executions.table import ExecutionReader

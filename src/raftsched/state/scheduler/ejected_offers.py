@@ -4,11 +4,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
 
 from raftsched.model.handler_sets import HandlerSet
-from raftsched.store.queues.circuit_rows import Ejection, HandlerPool
+from raftsched.store.queues.circuit_rows import Circuit, HandlerPool
 
 
 def remaining(
-    handlers: HandlerSet, ejections: Mapping[HandlerPool, Ejection], queues: Sequence[str]
+    handlers: HandlerSet, ejections: Mapping[HandlerPool, Circuit], queues: Sequence[str]
 ) -> Iterator[tuple[HandlerSet, list[str]]]:
     """Yields what is left of a worker's handlers, each time with the queues for which that holds."""
     alike: dict[frozenset[str], list[str]] = {}

@@ -10,7 +10,7 @@ execution's old record becomes garbage only at that checkpoint. Invariant: no en
 garbage, because the blocks that the log points to were all written after the last checkpoint.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import compress
 from operator import attrgetter, not_
 
@@ -28,7 +28,7 @@ from raftsched.store.executions.pointers import STATUS_BITS, Pointers
 from raftsched.store.executions.values import Reference
 from raftsched.store.writer import Writer
 
-# A stored result of up to this size stays in its block, and so do the packed errors of a whole block.
+# A stored result of up to this size stays in its block, and so do the packed errors of all its records.
 INLINE_RESULT_BYTES, INLINE_ERRORS_BYTES = 64, 512
 # The work of a slice is counted in records. Rewriting a block has this fixed cost, and so many bytes count as a record.
 BLOCK_COST, BYTES_PER_RECORD = 64, 512
@@ -46,7 +46,7 @@ _ROW_CACHE_BYTES, _OBJECT_BYTES = 16 << 20, 1_024
 
 
 class BlockReader:
-    """Reads only the needed parts of a block, even of one from level 4, which contains all its results."""
+    """Reads only the needed parts of a block, even of a whole block (repacking.py), with all its results."""
 
     def __init__(self, reads: Reads) -> None:
         self._reads = reads
@@ -168,15 +168,12 @@ class BlockWriter(BlockReader):
     def append(self, batch: ExecutionBatch, results: Sequence[bytes], *, after: int) -> Ints:
         """Writes new blocks, with numbers above `after` and all others. Returns the executions' new pointers."""
         pointers, start = batch["status"], 0
-        for number, (part, errors) in enumerate(self._split(batch, results), max(after, self.newest) + 1):
+        for number, (part, errors) in enumerate(blocks.split(batch), max(after, self.newest) + 1):
             stop = start + part.ids.size
             self.put(number, part, results[start:stop], errors)
             pointers[start:stop] += number << STATUS_BITS
             start = stop
         return pointers
-
-    def _split(self, batch: ExecutionBatch, _results: Sequence[bytes]) -> Iterable[tuple[ExecutionBatch, bytes]]:
-        return blocks.split(batch)
 
     def put(self, number: int, batch: ExecutionBatch, results: Sequence[bytes], errors: bytes) -> None:
         """Writes a block. `results` is empty or parallel to `batch`, and `errors` is from `blocks.pack_errors`."""
@@ -291,16 +288,13 @@ class BlockWriter(BlockReader):
         self._delete_errors(block.errors_reference)
         self.put(number, batch, [results[at] for at in kept], blocks.pack_errors(batch))
         self._writer.delete(self._references, keys.pack_id(number))
-        return self._rewrite_cost(block)
+        apart_bytes = block.errors_reference.value_bytes if block.errors_reference else 0
+        return BLOCK_COST + block.count + (block.size_bytes + apart_bytes) // BYTES_PER_RECORD
 
     def _results_to_keep(self, number: int, block: ExecutionBlock) -> list[bytes]:
         results = self.results(number, block)
         if block.largest_result_bytes > INLINE_RESULT_BYTES:
-            # The pointer log may have outdated a record of level 4. Nobody would own its result, if that moved apart.
+            # The pointer log may have outdated a whole block's record. Nobody would own its result, if it moved apart.
             for at in (self._pointers.get_many(block.ids) >> STATUS_BITS != number).nonzero()[0].tolist():
                 results[at] = b""
         return results
-
-    def _rewrite_cost(self, block: ExecutionBlock) -> int:
-        apart_bytes = block.errors_reference.value_bytes if block.errors_reference else 0
-        return BLOCK_COST + block.count + (block.size_bytes + apart_bytes) // BYTES_PER_RECORD

@@ -6,11 +6,11 @@ effect.
     place -> DedupRow
     (expiry_ms u64, place) -> empty
 
-A *place* is the 32-byte form of a dedup key. At level 1 it is a hash of the namespace and the key. From level 2 on it
-begins with the key's first 12 bytes, so that similar keys share LMDB pages. Keys from level 1 stay at their old places
+A *place* is the 32-byte form of a dedup key. It begins with the key's first 12 bytes, so that similar keys share LMDB
+pages. Rows that earlier releases wrote may have an *old place*, a hash of the namespace and the key. They stay there
 until they expire.
 
-From level 6 on, a put may store a value above 64 KiB. It lies *apart*, in the table `key_values`:
+A put may store a value above 64 KiB. It lies *apart*, in the table `key_values`:
 
     place -> value
 """
@@ -27,8 +27,8 @@ from raftsched.store.executions import recent_writers
 from raftsched.store.files import large_values
 from raftsched.store.writer import Writer
 
-# A key in `meta`. It is present if the table had rows at the upgrade to level 2, so old places must be checked too.
-META_HAS_OLD_PLACES = b"dedup_of_level_1"
+# A key in `meta`. It is present if the table may have rows at old places.
+META_HAS_OLD_PLACES = b"dedup_of_level_1"  # released name
 
 # expiry_ms u64, keep_ms u64, execution u64, token u64, flags u8, with _HAS_OCCURRENCE the occurrence, with
 # _HAS_VERSION the version u64 and the length u16 of the writers that follow it, then the result
@@ -64,8 +64,8 @@ class DedupRow(NamedTuple):
     `is_start` is set for `records_start`. Such a key is always completed, and its `keep_ms` grows with each extension.
     A key that was put without ever being claimed has the `execution` and `token` 0.
 
-    From level 6 on, a put or a delete gives the row a `version`. Only such a row has the fields after it: its recent
-    `writers` (recent_writers.py), whether it ignores puts, and whether its value lies apart instead of in `result`.
+    A put or a delete gives the row a `version`. Only such a row has the fields after it: its recent `writers`
+    (recent_writers.py), whether it ignores puts, and whether its value lies apart instead of in `result`.
     """
 
     expiry_ms: int
@@ -118,12 +118,7 @@ def expiry_key(expiry_ms: int, place: bytes) -> bytes:
     return keys.pack_id(expiry_ms) + place
 
 
-def begin_level(writer: Writer) -> None:
-    if writer.has_rows(writer.tables.dedup):
-        writer.put(writer.tables.meta, META_HAS_OLD_PLACES, b"")
-
-
-def places_of(reader: Reads, level: int, named: Sequence[Named]) -> list[bytes]:
+def places_of(reader: Reads, named: Sequence[Named]) -> list[bytes]:
     """Returns the place at which each key is stored, or would be stored."""
     names = [(one.namespace.encode(), one.key.encode()) for one in named]
     # The byte 255 is a safe separator, because it never occurs in UTF-8.

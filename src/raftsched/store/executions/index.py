@@ -1,6 +1,6 @@
 """The execution index: bitmaps and time bounds with which a search skips millions of executions without reading them.
 
-It exists from level 2 on. A *section* is an aligned range of 1,024 execution ids.
+A *section* is an aligned range of 1,024 execution ids.
 
     (index state u8, id >> 10 u64) -> a bit for each such execution in the section, the lowest id in the lowest bit
     (128 + bits u8, id >> bits u64) -> time bounds: earliest_ms u64, latest_ms u64
@@ -14,7 +14,7 @@ executions in a range of 2 ** `bits` ids. They only widen, and are deleted with 
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
 from functools import lru_cache, reduce
 from itertools import islice, takewhile
@@ -24,10 +24,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from raftsched.model.transitions import ExecutionState
-from raftsched.store import arrays, id_columns, rows
+from raftsched.store import arrays, rows
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.cursors import seek_back
-from raftsched.store.environment import Reader, View
+from raftsched.store.environment import View
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.writer import Writer
 
@@ -37,8 +37,6 @@ BOUNDS_BITS = (18, SECTION_BITS)
 # The index state of dead letters that were replayed or discarded.
 RESOLVED = 9
 INDEX_STATES = (*map(int, ExecutionState), RESOLVED)
-# A key in `meta`: the newest execution (u64) from level 1 that may not be indexed yet.
-META_UNINDEXED = b"unindexed_executions"
 
 _SECTION = 1 << SECTION_BITS
 _ALL_BITS = (1 << _SECTION) - 1
@@ -71,11 +69,6 @@ def change_ms(execution_row: bytes) -> int:
 def is_resolved(execution_row: bytes) -> bool:
     """Whether the execution is a dead letter that was replayed or discarded."""
     return any(execution_row[rows.EXECUTION_REPLAYED_AS])
-
-
-def unindexed_until(reader: Reader) -> int:
-    """Returns the id above which the index is complete."""
-    return int.from_bytes(reader.get(reader.tables.meta, META_UNINDEXED) or b"")
 
 
 def time_bounds_ms(view: View, bits: int, execution: int) -> tuple[int, int] | None:
@@ -123,7 +116,7 @@ def are_listed(view: View, statuses: Collection[int], ids: Ints) -> tuple[Mask |
 
     Returns None instead if the index cannot tell, or would have to read more bitmaps than there are ids.
     """
-    if _SUCCEEDED in statuses or unindexed_until(view):
+    if _SUCCEEDED in statuses:
         return None, 0
     view.catch_up()
     cursor, sections = view.cursor(view.tables.execution_index), ids >> SECTION_BITS
@@ -257,23 +250,13 @@ def _states_and_times_ms(batch: ExecutionBatch) -> tuple[Ints, Ints]:
     return index_states, times_ms
 
 
-def _time_bounds(times_ms: Mapping[int, Sequence[int]]) -> dict[bytes, list[int]]:
-    """Converts times by section into times by the key of all time bounds that cover the section."""
-    time_bounds: dict[bytes, list[int]] = {}
-    for section, its_ms in times_ms.items():
-        bounds_ms = min(its_ms), max(its_ms)
-        for bits in BOUNDS_BITS:
-            time_bounds.setdefault(_bounds_key(bits, section << SECTION_BITS), []).extend(bounds_ms)
-    return time_bounds
-
-
 def forget(writer: Writer, ranges: Iterable[tuple[int, int]], newest_until: Callable[[int], int]) -> None:
     """Removes deleted executions, given as (first, end) ranges, from the index.
 
     `newest_until(id)` must return the highest remaining execution id up to `id`.
     """
     gone = bits_of(ranges)
-    write_sections(writer, {section: {0: bits} for section, bits in gone.items()}, {})
+    _clear_bits(writer, gone)
     for section in gone:
         for bounds_bits in reversed(BOUNDS_BITS):
             first = section << SECTION_BITS >> bounds_bits << bounds_bits
@@ -293,38 +276,23 @@ def bits_of(ranges: Iterable[tuple[int, int]]) -> dict[int, int]:
     return found
 
 
-def write_sections(
-    writer: Writer, index_states: dict[int, dict[int, int]], times_ms: Mapping[int, Sequence[int]]
-) -> None:
-    """Sets index states, given as bitmaps by section and state, and widens time bounds to enclose `times_ms`.
-
-    Removals use it, and levels 2 and 3. The order of its writes is part of their digests.
-    """
-    table, time_bounds = writer.tables.execution_index, _time_bounds(times_ms)
-    stored = dict(
-        writer.get_many(table, [*time_bounds, *(key for section in index_states for key in _bitmap_keys(section))])
-    )
-    values: dict[bytes, bytes] = {}
+def _clear_bits(writer: Writer, gone: dict[int, int]) -> None:
+    """Takes the bits by section. The order of the writes is part of the state's digest."""
+    table = writer.tables.execution_index
+    changed: dict[bytes, bytes] = {}
     emptied = []
-    for section, by_state in index_states.items():
-        unchanged = ~sum(by_state.values())
-        for index_state, key in zip(INDEX_STATES, _bitmap_keys(section), strict=True):
-            if key not in stored and index_state not in by_state:
-                continue
-            if bits := int.from_bytes(stored.get(key, b"")) & unchanged | by_state.get(index_state, 0):
-                values[key] = bits.to_bytes(_SECTION // 8)
-            else:
-                emptied.append(key)
-    for key, bounds_ms in time_bounds.items():
-        held_ms = [*bounds_ms, *id_columns.unpack_ids(stored.get(key, b""))]
-        values[key] = _BOUNDS.pack(min(held_ms), max(held_ms))
-    if changed := [key for key, value in values.items() if value != stored.get(key)]:
-        writer.put_many(table, changed, [values[key] for key in changed])
+    for key, value in writer.get_many(table, [key for section in gone for key in _bitmap_keys(section)]):
+        stored = int.from_bytes(value)
+        if not (left := stored & ~gone[_KEY.unpack(key)[1]]):
+            emptied.append(key)
+        elif left != stored:
+            changed[key] = left.to_bytes(_SECTION // 8)
+    if changed:
+        writer.put_many(table, [*changed], [*changed.values()])
     if emptied:
         writer.delete_many(table, emptied)
 
 
-# The cache is this large because, at level 3, each commit may touch every section of a backlog.
 @lru_cache(maxsize=4_096)
 def _bitmap_keys(section: int) -> tuple[bytes, ...]:
     return tuple(_KEY.pack(index_state, section) for index_state in INDEX_STATES)

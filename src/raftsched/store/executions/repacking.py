@@ -1,10 +1,10 @@
-"""Visits each execution block once, in the background: merges small ones, and migrates those of level 4.
+"""Visits each execution block once, in the background: merges small ones, and rewrites whole blocks.
 
 A job that is sent and run alone leaves a block of its own, in a leaf that its two deleted blocks have left mostly
 empty. That takes about 400 bytes, and a merged block about 30 for each execution.
 
-A block of level 4 differs only in that it contains its large results and errors, so readers accept both forms. It is
-rewritten under its number, and later slices reuse the pages that this frees.
+A *whole block* is one that an earlier release wrote with its large results and errors inside. Readers accept both
+forms. A whole block is rewritten under its number, and later slices reuse the pages that this frees.
 """
 
 from dataclasses import dataclass, field
@@ -22,7 +22,7 @@ from raftsched.store.executions.blocks import ExecutionBlock
 from raftsched.store.executions.pointers import PAGE_IDS, STATUS_BITS, Pointers
 from raftsched.store.writer import Writer
 
-# A key in `meta`: the last block that has been visited u64, and the last block of level 4 u64.
+# A key in `meta`: the last block that has been visited u64, and the last one that may be a whole block u64.
 META_REPACKED = b"repacked"
 # A block with fewer executions is merged with others.
 FEWEST_EXECUTIONS = 16
@@ -44,25 +44,19 @@ class _Merger:
 
 
 class Repacker:
-    """Invariant: `visited` and `_last_of_level_4` equal the stored row, and new blocks get numbers above `visited`."""
+    """Invariant: `visited` and `_last_whole` equal the stored row, and new blocks get numbers above `visited`."""
 
     def __init__(self, writer: Writer, table: BlockWriter, pointers: Pointers) -> None:
         self._writer = writer
         self._blocks = table
         self._pointers = pointers
         stored = writer.get(writer.tables.meta, META_REPACKED)
-        self.visited, self._last_of_level_4 = keys.unpack_pair(stored) if stored else (0, 0)
-
-    def begin_migration(self) -> None:
-        """Call it when the level rises to 5, with an empty pointer log."""
-        if newest := self._blocks.newest:
-            self._last_of_level_4 = newest
-            self._save()
+        self.visited, self._last_whole = keys.unpack_pair(stored) if stored else (0, 0)
 
     @property
     def has_work(self) -> bool:
         waiting = self._last_checkpointed() - self.visited
-        return waiting >= (1 if self.visited < self._last_of_level_4 else FEWEST_BLOCKS)
+        return waiting >= (1 if self.visited < self._last_whole else FEWEST_BLOCKS)
 
     def _last_checkpointed(self) -> int:
         """Returns the number up to which the pointer log refers to no block."""
@@ -79,7 +73,7 @@ class Repacker:
                 break
             self.visited, block = number, self._blocks.get(number)
             limit -= _VISIT_COST + len(block.value) // BYTES_PER_RECORD
-            if number <= self._last_of_level_4 and _contains_large_values(block):
+            if number <= self._last_whole and _contains_large_values(block):
                 self._writer.migrated_bytes += len(block.value)
                 limit -= self._blocks.rewrite(number)
                 block = self._blocks.get(number)
@@ -120,7 +114,7 @@ class Repacker:
         self._pointers.put_in_pages(batch.ids, batch["status"] + (number << STATUS_BITS))
 
     def _save(self) -> None:
-        progress = id_columns.pack_ids((self.visited, self._last_of_level_4))
+        progress = id_columns.pack_ids((self.visited, self._last_whole))
         self._writer.put(self._writer.tables.meta, META_REPACKED, progress)
 
 

@@ -17,15 +17,15 @@ def is_finished(execution_row: bytes) -> bool:
     )
 
 
-def keeps_payload(level: int, execution_row: bytes) -> bool:
+def keeps_payload(execution_row: bytes) -> bool:
     """Whether the replay uses a payload that is stored with the dead letter, rather than the job's current payload.
 
-    From level 3 on, it does so only if that payload was given in a trigger, a manual run of the job.
+    It does so only if that payload was given in a trigger, a manual run of the job.
     """
     flags = execution_row[rows.EXECUTION_CAUSE]
     # An execution also gets its own payload, a copy of the old one, if the job's payload is updated after it fired. The
-    # flag OLD_PAYLOAD identifies such a copy, but levels 1 and 2 did not set it. Their rows are recognised by the cause
-    # instead: only a trigger, or a replay of one, can have a trigger's payload.
+    # flag OLD_PAYLOAD identifies such a copy, but rows that earlier releases wrote may lack it. Those are recognised by
+    # the cause instead: only a trigger, or a replay of one, can have a trigger's payload.
     may_be_triggered = rows.cause_of(execution_row) in _MAY_BE_TRIGGERED
     return may_be_triggered and flags & (rows.OWN_PAYLOAD | rows.OLD_PAYLOAD) == rows.OWN_PAYLOAD
 

@@ -1,12 +1,12 @@
-"""Stores the failed attempts of adjacent executions in one row, to make mass failures cheap. From level 2 on.
+"""Stores the failed attempts of adjacent executions in one row, to make mass failures cheap.
 
     shared_attempts: (first execution u64, token u64, _AS_BLOCK) -> length u16, an AttemptRow of that length with the
         common fields, then the executions as they were after the attempt (blocks.pack), all from one chunk
     meta: META_COUNT -> the number of attempts in all these rows u64
 
 The *common fields* are the outcome, the worker and the error's class. A *chunk* is an aligned range of 64 execution
-ids. A row's key does not change when its first execution is removed. Rows of levels 2 and 3 lack _AS_BLOCK, and have
-segments (store/unmigrated/columns.py) in place of the execution block.
+ids. A row's key does not change when its first execution is removed. Rows that earlier releases wrote may lack
+_AS_BLOCK, and then have segments (store/unmigrated/columns.py) in place of the execution block.
 """
 
 from __future__ import annotations
@@ -23,9 +23,8 @@ from raftsched.store.environment import Reader, Reads
 from raftsched.store.executions import blocks
 from raftsched.store.executions.attempt_rows import MAX_ATTEMPTS, AttemptRow, cut_error
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.id_ranges import ranges_in
-from raftsched.store.unmigrated import columns, groups
-from raftsched.store.unmigrated.columns import CHUNK_BITS, Segment
+from raftsched.store.unmigrated import columns
+from raftsched.store.unmigrated.columns import CHUNK_BITS
 from raftsched.store.writer import Writer
 
 _SharedRow = tuple[bytes, bytes, bytes]
@@ -49,22 +48,10 @@ def chunks_of(failed: ExecutionBatch) -> arrays.Ints:
 def add(writer: Writer, common: AttemptRow, failed: ExecutionBatch) -> None:
     """Stores the attempts of failed executions of one chunk and lease. `common` has what their rows lack."""
     key = id_columns.pack_ids((failed.ids.item(0), failed.first("token"))) + _AS_BLOCK
-    _put(writer, common, {key: blocks.pack(failed)}, len(failed))
-
-
-def add_segments(writer: Writer, common: AttemptRow, failed: Sequence[Segment]) -> None:
-    """Like `add`, for levels 2 and 3. Each segment must lie within one chunk."""
-    packed = {keys.pack_id(one.first) + one.state[columns.TOKEN]: columns.pack([one]) for one in failed}
-    _put(writer, common, packed, groups.count(failed))
-
-
-def _put(writer: Writer, common: AttemptRow, executions_by_key: dict[bytes, bytes], attempts: int) -> None:
     packed = common.pack()
-    head = rows.TEXT_LENGTH.pack(len(packed)) + packed
-    writer.put_many(
-        writer.tables.shared_attempts, [*executions_by_key], [head + one for one in executions_by_key.values()]
-    )
-    writer.put(writer.tables.meta, META_COUNT, keys.pack_id(count(writer) + attempts))
+    value = rows.TEXT_LENGTH.pack(len(packed)) + packed + blocks.pack(failed)
+    writer.put_many(writer.tables.shared_attempts, [key], [value])
+    writer.put(writer.tables.meta, META_COUNT, keys.pack_id(count(writer) + len(failed)))
 
 
 def attempt_of(common: AttemptRow, execution_row: bytes) -> AttemptRow:
@@ -151,10 +138,7 @@ def _row_in(key: bytes, packed: bytes, execution: int) -> bytes | None:
     if key[_PAIR_BYTES:] == _AS_BLOCK:
         block, execution_key = _cached_block(packed), keys.pack_id(execution)
         return block.row(execution_key) if execution_key in block else None
-    for one in columns.unpack(execution >> CHUNK_BITS, packed):
-        if one.first <= execution < one.end:
-            return one.part(execution, execution + 1).rows()[0]
-    return None
+    return columns.row_in(columns.unpack(execution >> CHUNK_BITS, packed), execution)
 
 
 def _without(key: bytes, packed: bytes, chunk: int, gone: set[int]) -> tuple[bytes, int]:
@@ -164,5 +148,5 @@ def _without(key: bytes, packed: bytes, chunk: int, gone: set[int]) -> tuple[byt
         kept = [at for at, execution in enumerate(block.ids.tolist()) if execution not in gone]
         return blocks.pack(block.executions(arrays.ints(kept))) if kept else b"", block.count - len(kept)
     segments = columns.unpack(chunk, packed)
-    left = [one.part(first, first + size) for one in segments for first, size in ranges_in(sorted(set(one.ids) - gone))]
-    return columns.pack(left), groups.count(segments) - groups.count(left)
+    left = columns.without(segments, gone)
+    return columns.pack(left), sum(one.count for one in segments) - sum(one.count for one in left)

@@ -1,7 +1,7 @@
 """Reads executions: finds each one's pointer (pointers.py), and then its record in that block (blocks.py).
 
-An execution without a pointer may still be in a form of levels 1 to 3 (store/unmigrated/executions.py). Invariant: no
-execution is in both places. writing.py has the writes.
+An execution without a pointer may be in the rows that earlier releases wrote (store/unmigrated/executions.py).
+Invariant: no execution is in both places. writing.py has the writes.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -19,11 +19,11 @@ from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.block_table import RESULT_SUMMARY, BlockReader
 from raftsched.store.executions.pointers import STATUS_BITS, PointerReader
 from raftsched.store.meta import meta_keys
-from raftsched.store.unmigrated.executions import GroupReader
+from raftsched.store.unmigrated.executions import UnmigratedReader
 
 # For fewer executions than this, reading each row costs less than setting up the arrays.
 FEW = 12
-# Replaces a stored result that the size budget has removed. No ResultEncoding has this number. From level 6 on.
+# Replaces a stored result that the size budget has removed. No ResultEncoding has this number.
 REMOVED_RESULT = b"\xff"
 
 
@@ -34,13 +34,13 @@ class ExecutionReader:
         self._reads = reads
         self._pointers = PointerReader(reads)
         self._blocks = BlockReader(reads)
-        self.earlier = GroupReader(reads)
+        self._unmigrated = UnmigratedReader(reads)
 
     def get(self, execution_key: bytes) -> bytes | None:
         """Returns an execution's row, or None if it does not exist."""
         if pointer := self._pointers.get(keys.unpack_id(execution_key)):
             return self._blocks.rows(pointer >> STATUS_BITS, (execution_key,))[0]
-        return self.earlier.get(execution_key) if self.earlier.has_any else None
+        return self._unmigrated.get(execution_key) if self._unmigrated.has_any else None
 
     def get_many(self, execution_keys: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
         """Returns (key, row) for the executions that exist."""
@@ -69,7 +69,7 @@ class ExecutionReader:
         for number, positions in arrays.positions_by_value(self._pointers.get_many(ids) >> STATUS_BITS):
             wanted = ids[positions]
             if not number:
-                parts.append(self.earlier.batch(wanted))
+                parts.append(self._unmigrated.batch(wanted))
             elif len(wanted) >= FEW:
                 parts.append(self._blocks.with_errors(self._blocks.get(number)).executions_with(wanted))
             else:
@@ -83,7 +83,9 @@ class ExecutionReader:
     def records(self, ids: Ints) -> ExecutionBatch:
         """Returns those of the executions that exist, without their tails. It reads no errors that lie apart."""
         parts = [
-            self._blocks.get(number).executions_with(ids[at], tails=False) if number else self.earlier.batch(ids[at])
+            self._blocks.get(number).executions_with(ids[at], tails=False)
+            if number
+            else self._unmigrated.batch(ids[at])
             for number, at in arrays.positions_by_value(self._pointers.get_many(ids) >> STATUS_BITS)
         ]
         found, _ = in_order(parts, ids)
@@ -93,15 +95,15 @@ class ExecutionReader:
         """Returns an execution's stored status, or None if it does not exist. It reads no execution block."""
         if pointer := self._pointers.get(execution):
             return pointer & ((1 << STATUS_BITS) - 1)
-        row = self.earlier.get(keys.pack_id(execution))
+        row = self._unmigrated.get(keys.pack_id(execution))
         return None if row is None else row[rows.EXECUTION_STATUS]
 
     def statuses(self, ids: Ints) -> Ints:
         """Returns the status of each execution, or 0 if it does not exist. It reads no execution block."""
         found = self._pointers.get_many(ids) & ((1 << STATUS_BITS) - 1)
-        if self.earlier.has_any and len(others := (found == 0).nonzero()[0]):
-            earlier, exists = in_order([self.earlier.batch(ids[others])], ids[others])
-            found[others[exists]] = earlier["status"]
+        if self._unmigrated.has_any and len(others := (found == 0).nonzero()[0]):
+            unmigrated, exists = in_order([self._unmigrated.batch(ids[others])], ids[others])
+            found[others[exists]] = unmigrated["status"]
         return found
 
     def result(self, execution_key: bytes) -> bytes:
@@ -116,7 +118,7 @@ class ExecutionReader:
     def _result_or_reference(self, execution_key: bytes) -> bytes:
         if pointer := self._pointers.get(keys.unpack_id(execution_key)):
             return self._blocks.result(pointer >> STATUS_BITS, execution_key)
-        return self.earlier.result(execution_key)
+        return self._unmigrated.result(execution_key)
 
     def result_summaries(self, ids: Ints) -> Records:
         """Returns the RESULT_SUMMARY (block_table.py) of each of these existing executions."""
@@ -125,7 +127,7 @@ class ExecutionReader:
             if number:
                 found[at] = self._blocks.result_summaries(number, ids[at])
             else:
-                sizes = arrays.ints([*map(self.earlier.result_bytes, arrays.as_keys(ids[at]))])
+                sizes = arrays.ints([*map(self._unmigrated.result_bytes, arrays.as_keys(ids[at]))])
                 found["size_bytes"][at], found["has_value"][at] = sizes, sizes > 1
         return found
 
@@ -133,20 +135,20 @@ class ExecutionReader:
         """Returns the size of the stored result, without reading it. That of a shared result is its pointer's."""
         if pointer := self._pointers.get(keys.unpack_id(execution_key)):
             return self._blocks.result_bytes(pointer >> STATUS_BITS, execution_key)
-        return self.earlier.result_bytes(execution_key)
+        return self._unmigrated.result_bytes(execution_key)
 
     def newest_until(self, execution: int) -> int:
         """Returns the highest existing id that is at most `execution`, or 0 if there is none."""
-        return max(self._pointers.newest_until(execution), self.earlier.newest_until(execution))
+        return max(self._pointers.newest_until(execution), self._unmigrated.newest_until(execution))
 
     def scan(self, start: bytes = b"", *, needs_tails: bool = True) -> Iterator[tuple[bytes, bytes]]:
         """Yields (key, row) in order of id, from the key `start` on. Nothing may be written during the scan."""
-        return merge(self.earlier.scan(start), self._scan_blocks(int.from_bytes(start), needs_tails))
+        return merge(self._unmigrated.scan(start), self._scan_blocks(int.from_bytes(start), needs_tails))
 
     def ids_from(self, first: int, limit: int) -> Ints:
         """Returns the lowest `limit` existing ids from `first` on."""
-        earlier = [keys.unpack_id(key) for key, _ in islice(self.earlier.scan(keys.pack_id(first)), limit)]
-        parts, count = [arrays.ints(earlier)], 0
+        unmigrated = [keys.unpack_id(key) for key, _ in islice(self._unmigrated.scan(keys.pack_id(first)), limit)]
+        parts, count = [arrays.ints(unmigrated)], 0
         for ids in self._pointers.ids_from(first):
             parts.append(ids)
             if (count := count + len(ids)) >= limit:

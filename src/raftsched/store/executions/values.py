@@ -1,4 +1,4 @@
-"""Stores results and errors apart from their execution blocks, which keep only a `Reference`. From level 5 on.
+"""Stores results and errors apart from their execution blocks, which keep only a `Reference`.
 
     execution_values: sequence u64 -> a *piece* of a value
 
@@ -22,7 +22,8 @@ from raftsched.store.writer import Writer
 # The key of the first piece, and the size of the whole value.
 _REFERENCE = struct.Struct(">QI")
 REFERENCE_BYTES = _REFERENCE.size
-# This bit of the size says that the pieces leave room for their checksums. It is set from level 6 on.
+# This bit of the size says that the pieces leave room for their checksums. References that earlier
+# releases wrote may lack it.
 _LEAVES_ROOM = 1 << 31
 # LMDB rounds a row of more than half a page up to whole pages, so 2,100 bytes would take 4,096. A value's first piece
 # therefore fills whole pages, and the rest is cut into pieces of which five fill a leaf.
@@ -64,15 +65,15 @@ def store_large(writer: Writer, values: Sequence[bytes], most_bytes: int) -> Seq
     table = writer.tables.execution_values
     cursor = writer.cursor(table)
     first = keys.unpack_id(cursor.key()) + 1 if cursor.last() else 1
-    replaced, flag = list(values), _LEAVES_ROOM * writer.has_checksums
+    replaced = list(values)
     pieces: list[bytes] = []
     for at, value in enumerate(values):
         if (size := len(value)) > most_bytes:
-            replaced[at] = Reference(_REFERENCE.pack(first + len(pieces), flag + size))
+            replaced[at] = Reference(_REFERENCE.pack(first + len(pieces), _LEAVES_ROOM + size))
             if size <= _PIECE_BYTES - CHECKSUM_BYTES:
                 pieces.append(value)
             else:
-                pieces += [value[start:stop] for start, stop in pairwise((*_piece_starts(flag + size), size))]
+                pieces += [value[start:stop] for start, stop in pairwise((*_piece_starts(_LEAVES_ROOM + size), size))]
     writer.put_many(table, arrays.as_keys(arrays.id_range(first, len(pieces))), pieces, append=True)
     return replaced
 

@@ -45,14 +45,12 @@ class Executions(ExecutionReader):
     else.
     """
 
-    blocks_type = BlockWriter
-
     def __init__(self, writer: Writer, events: Events) -> None:
         super().__init__(writer)
         self._writer = writer
         self._events = events
         self._pointers: Pointers = Pointers(writer)
-        self._blocks: BlockWriter = self.blocks_type(writer, self._pointers)
+        self._blocks: BlockWriter = BlockWriter(writer, self._pointers)
         self.repacker = Repacker(writer, self._blocks, self._pointers)
         self._index = execution_index.IndexBuffer(writer)
         self.cache = ExecutionCache()
@@ -180,13 +178,6 @@ class Executions(ExecutionReader):
         self.cache.put(batch)
         self._index.note(batch)
         return pointers
-
-    def index_range(self, first: int, count: int) -> int:
-        """Adds the executions with these ids to the index. Returns the cost, in rows."""
-        self.flush()
-        found, _ = self.find(arrays.id_range(first, count))
-        self._index.note(found)
-        return len(found)
 
     # --- freeing ---
 

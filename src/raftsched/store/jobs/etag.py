@@ -14,7 +14,7 @@ _EMPTY_HASH = hashlib.blake2b(digest_size=8)
 
 
 def etag_of(gaps: Sequence[Gap], job_row: bytes, payload: bytes, every_ms: int) -> str:
-    """Returns the job's etag. `gaps` come from `id_gaps.in_force`.
+    """Returns the job's etag. `gaps` come from `id_gaps.read`.
 
     For a large payload, `payload` is its stored digest (payloads.py). `every_ms` is the job's interval, or 0 if it has
     no interval schedule.

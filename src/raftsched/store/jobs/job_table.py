@@ -1,6 +1,6 @@
 """Reads and writes the rows of jobs, each of which may be stored in two parts.
 
-    jobs: job -> the *definition*: the row from created_ms on. Or the whole row, as levels 1 to 3 wrote it.
+    jobs: job -> the *definition*: the row from created_ms on. Or the whole row, as earlier releases wrote it.
     job_heads: (job rounded down to a multiple of PAGE_IDS) -> a *page*: an entry for each job, in order of id.
         An entry is the last byte of the job's id, and then its *head*: the row up to and including the schedule.
 
@@ -14,7 +14,6 @@ a zero byte, as every time does, whereas a whole row begins with a state, which 
 import struct
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, groupby, pairwise
-from typing import Protocol
 
 from raftsched.model.errors import ImpossibleState, StoreCorrupt
 from raftsched.store import id_columns, keys, rows
@@ -32,14 +31,6 @@ _BLANK_HEAD = bytes(HEAD_BYTES)
 _ROUNDED_DOWN = [bytes((last - last % PAGE_IDS,)) for last in range(256)]
 # By a page's length: the format that splits it into heads.
 _HEADS = {count * ENTRY_BYTES: struct.Struct(f"x{HEAD_BYTES}s" * count) for count in range(PAGE_IDS + 1)}
-
-
-class JobWriter(Protocol):
-    """The two writes that choose a job's stored form. This module implements them; commands use the context's."""
-
-    def append(self, writer: Writer, packed_jobs: Sequence[bytes], job_rows: Sequence[bytes]) -> None: ...
-
-    def put_heads(self, writer: Writer, packed_jobs: Sequence[bytes], job_rows: Sequence[bytes]) -> None: ...
 
 
 def get(reader: Reader, packed_job: bytes) -> bytes | None:

@@ -1,8 +1,8 @@
 """The index from a job name to its current job: the newest job that took the name.
 
-Level 1 keys a name by its hash, in the table `names`. A batch of names then dirties pages all over the table, which
-makes commits slow. From level 2 on, a name is keyed by its text, in `sorted_names`, so similar names share pages. A
-name has a row in at most one of the two tables, and moves to the second when a job takes it again.
+A name is keyed by its text, in `sorted_names`, so similar names share pages. Rows that earlier releases wrote may key
+it by its hash instead, in the table `names`. A name has a row in at most one of the two tables, and moves to
+`sorted_names` when a job takes it again.
 """
 
 from collections.abc import Iterator, Sequence
@@ -41,7 +41,7 @@ def scan(reads: Reads, namespace: str, prefix: str, after: bytes = b"") -> Itera
     """Yields (position, name, job) for the names that may have this prefix, beyond the position `after`.
 
     The order is that of the names' first bytes. If the prefix is longer than those, the caller must compare it again.
-    Names from level 1 are not found.
+    Names under their hashes are not found.
     """
     cursor, start = reads.cursor(reads.tables.sorted_names), f"{namespace}\0{prefix}".encode()[:TEXT_BYTES]
     for key in keys_with_prefix(cursor, start, max(start, after + b"\0")):
@@ -49,7 +49,7 @@ def scan(reads: Reads, namespace: str, prefix: str, after: bytes = b"") -> Itera
 
 
 def every_name(reads: Reads) -> Iterator[tuple[str, bytes]]:
-    """Yields (name, job) for the names of all namespaces, except those from level 1."""
+    """Yields (name, job) for the names of all namespaces, except those under their hashes."""
     return ((_name_at(reads, key, job), job) for key, job in reads.cursor(reads.tables.sorted_names))
 
 
@@ -69,21 +69,15 @@ def has_any(writer: Writer, names: Sequence[Name]) -> bool:
     return bool(writer.get_many(writer.tables.sorted_names, _sorted_keys(names)) or _stored_digests(writer, names))
 
 
-class NameWriter:
-    """Writes the name index. state/earlier/ has a subclass for level 1."""
+def put_many(writer: Writer, names: Sequence[Name], packed_jobs: Sequence[bytes]) -> None:
+    """Makes each job the current job of the corresponding name. The names must be distinct."""
+    if digests := _stored_digests(writer, names):
+        writer.delete_many(writer.tables.names, digests)
+    writer.put_many(writer.tables.sorted_names, _sorted_keys(names), packed_jobs)
 
-    def __init__(self, writer: Writer) -> None:
-        self._writer = writer
 
-    def put_many(self, names: Sequence[Name], packed_jobs: Sequence[bytes]) -> None:
-        """Makes each job the current job of the corresponding name. The names must be distinct."""
-        writer = self._writer
-        if digests := _stored_digests(writer, names):
-            writer.delete_many(writer.tables.names, digests)
-        writer.put_many(writer.tables.sorted_names, _sorted_keys(names), packed_jobs)
-
-    def put(self, namespace: str, name: str, packed_job: bytes) -> None:
-        self.put_many([(namespace, name)], [packed_job])
+def put(writer: Writer, namespace: str, name: str, packed_job: bytes) -> None:
+    put_many(writer, [(namespace, name)], [packed_job])
 
 
 def free(writer: Writer, namespace: str, name: str, packed_job: bytes) -> None:

@@ -5,7 +5,7 @@
 Invariant: after a restore, every new job, execution, session, backfill, bulk action and alert has an id above the gap's
 `end`. Fencing tokens, audit records and positions in the change feed derive from the log index instead.
 
-A restore writes the row at any level. Nodes of earlier releases ignore it, so no command reads it below ID_GAPS.
+A restore also writes the row into a state that is not settled yet.
 """
 
 import struct
@@ -36,12 +36,6 @@ def read(reader: Reader) -> list[Gap]:
     return [Gap(*fields) for fields in _GAP.iter_unpack(reader.get(reader.tables.meta, META_ID_GAPS) or b"")]
 
 
-def in_force(reader: Reader) -> list[Gap]:
-    """Returns the gaps on which a command's outcome may depend."""
-    gaps = read(reader)
-    return gaps if gaps else []
-
-
 def jobs_until(reader: Reader, job: int) -> int:
     """Returns how many job ids have been given out, up to this one."""
     return job - sum(max(0, min(job, gap.end) - gap.jobs) for gap in read(reader))
@@ -56,7 +50,7 @@ def skip(reader: Reader, state: StateRow, end: int) -> list[tuple[Table, bytes, 
     """Skips all ids up to `end`, which must exceed them. Changes `state`, and returns the other rows to write."""
     meta = reader.tables.meta
     gaps = [*read(reader), Gap(state.jobs, state.executions, state.profiles, state.schedules, end)]
-    # Every release takes the newest id minus this count for the number of stored executions.
+    # The number of stored executions is the newest id minus this count.
     removed = int.from_bytes(reader.get(meta, meta_keys.META_REMOVED) or b"") + end - state.executions
     state.jobs = state.executions = state.sessions = end
     return [

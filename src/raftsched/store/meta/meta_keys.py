@@ -14,10 +14,10 @@ META_FORMAT = b"format"
 # The first release that supports the current level. An older node names it when it refuses to start. The row exists
 # from level 2 on.
 META_LEVEL_RELEASE = b"level_release"
-# The id (u64) of the last job created at level 1. It is written at the upgrade to level 2, if there is such a job.
-META_LAST_JOB_OF_LEVEL_1 = b"last_job_of_level_1"
-# Likewise, the id of the last execution created below level 6.
-META_LAST_EXECUTION_OF_LEVEL_5 = b"last_execution_of_level_5"
+# A row that earlier releases wrote: the id (u64) of the last job that lacks keys.EXTRA_DELAYED even if it had a delay.
+META_LAST_JOB_BEFORE_DELAYS = b"last_job_of_level_1"  # released name
+# Likewise, the id of the last execution whose failure group depends on its error alone.
+META_LAST_GROUPED_BY_ERROR = b"last_execution_of_level_5"  # released name
 # Which rows have checksums; see checksums/coverage.py. From level 6 on.
 META_CHECKSUMS = b"checksums"
 META_STATE = b"state"

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, fields
 from functools import lru_cache
 from operator import attrgetter
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from raftsched.store import keys
 from raftsched.store.environment import View
@@ -32,18 +32,6 @@ class HandlerPool(NamedTuple):
 
     queue: str
     handler: str
-
-
-class Ejection(Protocol):
-    """What the lease planner reads from a worker's open circuit, at any level."""
-
-    @property
-    def earliest_lease_ms(self) -> int:
-        """When the next probe is due beside a backlog."""
-
-    @property
-    def spaced_probe_ms(self) -> int | None:
-        """When it is due without a backlog; None while it waits for successes of the other workers."""
 
 
 @dataclass(slots=True)
@@ -110,10 +98,12 @@ class Circuit:
 
     @property
     def earliest_lease_ms(self) -> int:
+        """When an ejected worker's next probe is due beside a backlog."""
         return self.at_ms - (self.content - EXECUTION) // self.rate
 
     @property
     def spaced_probe_ms(self) -> int | None:
+        """When that probe is due without a backlog; None while it waits for successes of the other workers."""
         return None if self.awaited_successes else self.earliest_lease_ms
 
     @classmethod
@@ -147,37 +137,27 @@ def read_of_work(writer: Writer) -> Iterator[tuple[int, Circuit]]:
 
 def read_of_workers(reader: View | Writer, only_session: int = 0) -> Iterator[tuple[int, HandlerPool, Circuit]]:
     """Yields (session, pool, circuit) in order of session."""
-    for session, pool, body in read_by_pool(reader, META_WORKER_CIRCUIT, only_session):
-        yield session, pool, Circuit.unpack(body)
+    prefix = META_WORKER_CIRCUIT + (keys.pack_id(only_session) if only_session else b"")
+    for key, value in with_prefix(reader, reader.tables.meta, prefix):
+        queue, handler, body = value.split(_END, 2)
+        session = keys.unpack_id(key.removeprefix(META_WORKER_CIRCUIT)[: keys.ID_BYTES])
+        yield session, HandlerPool(queue.decode(), handler.decode()), Circuit.unpack(body)
 
 
 def write_of_workers(writer: Writer, by_place: Mapping[tuple[int, HandlerPool], Circuit | None]) -> None:
     """Stores circuits by session and pool. None deletes one."""
-    write_by_pool(writer, META_WORKER_CIRCUIT, {place: one.pack() if one else b"" for place, one in by_place.items()})
-
-
-def write_by_pool(writer: Writer, prefix: bytes, bodies: Mapping[tuple[int, HandlerPool], bytes]) -> None:
-    """Stores rows that are each about one session in one pool. An empty body deletes its row."""
     written, deleted = {}, []
-    for (session, pool), body in bodies.items():
+    for (session, pool), circuit in by_place.items():
         names, digest = _encoded(pool)
-        key = prefix + keys.pack_id(session) + digest
-        if body:
-            written[key] = names + body
+        key = META_WORKER_CIRCUIT + keys.pack_id(session) + digest
+        if circuit:
+            written[key] = names + circuit.pack()
         else:
             deleted.append(key)
     if written:
         writer.put_each(writer.tables.meta, [*written], [*written.values()])
     if deleted:
         writer.delete_each(writer.tables.meta, deleted)
-
-
-def read_by_pool(reader: View | Writer, prefix: bytes, session: int) -> Iterator[tuple[int, HandlerPool, bytes]]:
-    """Yields what `write_by_pool` has stored for a session, or with 0 for all."""
-    for key, value in with_prefix(reader, reader.tables.meta, prefix + (keys.pack_id(session) if session else b"")):
-        queue, handler, body = value.split(_END, 2)
-        pool = HandlerPool(queue.decode(), handler.decode())
-        yield keys.unpack_id(key.removeprefix(prefix)[: keys.ID_BYTES]), pool, body
 
 
 @lru_cache(maxsize=1_024)

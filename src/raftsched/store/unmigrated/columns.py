@@ -1,8 +1,6 @@
-"""Columnar storage for executions with consecutive ids.
+"""Decodes, cuts and repacks the columns in which earlier releases stored executions with consecutive ids.
 
-When very many jobs are due at once, thousands of executions are fired, leased and acknowledged together. They have
-consecutive ids, and differ in little but their jobs. Stored as columns, most of which hold one value for all, they cost
-a few bytes each, and a state change is one assignment. An execution's row (rows.py) is split into these pieces:
+An execution's row (rows.py) is split into these pieces. Most of their columns hold one value for all executions.
 
 * the job's id, and the id of the job's previous execution
 * the *head*, which has the scheduled time, the cause, the payload's size and the profile
@@ -16,15 +14,13 @@ segments are stored under one key.
 """
 
 import struct
-from array import array
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence, Set
 from dataclasses import dataclass
 
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions.similar_texts import Texts
 from raftsched.store.id_ranges import ranges_in
-from raftsched.store.unmigrated.id_runs import column_of
 
 # A chunk consists of the executions whose ids differ only in this many low bits.
 CHUNK_BITS = 6
@@ -34,32 +30,9 @@ JOB_BYTES = PREVIOUS_BYTES = 8
 HEAD_BYTES = 16
 STATE_BYTES = 39
 TIMES_BYTES = 16
-# Select the start times and the end times from an unpacked column of times.
-STARTS, ENDS = slice(0, None, 2), slice(1, None, 2)
-# An offset within a head.
-_PROFILE = slice(12, 16)
-# Offsets within a state.
-FIRED_MS = slice(0, 8)
-_FAILURES = slice(8, 10)
-_SUSPICION_AT = 10
-_FAILURES_AND_LOST_LEASES = slice(8, 12)
-ATTEMPT_AT = 12
-LEASE = slice(14, 30)
-TOKEN = slice(22, 30)
-LEASED_MS = slice(30, 38)
-LEASE_AND_STATUS = slice(14, 39)
-_STATUS_AT = 38
-# Offsets within an extra.
-_CHANGED_MS = slice(0, 8)
-_FIRST_BEGAN_MS = slice(16, 24)
+# The offset of the errors within an extra.
 _ERRORS_AT = rows.EXECUTION_EXTRA.size
-NO_TIMES = bytes(TIMES_BYTES)
-_PREVIOUS_AT = JOB_BYTES
-_HEAD_AT = _PREVIOUS_AT + PREVIOUS_BYTES
-STATE_AT = _HEAD_AT + HEAD_BYTES
-_TIMES_AT = STATE_AT + STATE_BYTES
-STATE = slice(STATE_AT, _TIMES_AT)
-assert _TIMES_AT + TIMES_BYTES == rows.EXECUTION_BYTES
+assert JOB_BYTES + PREVIOUS_BYTES + HEAD_BYTES + STATE_BYTES + TIMES_BYTES == rows.EXECUTION_BYTES
 
 # A stored segment begins with its first id's offset in the chunk, its count, and flags. The state follows, and then the
 # other pieces. Each `_EACH` flag says that a piece has one value for each execution instead of one for all.
@@ -77,7 +50,7 @@ class Segment:
     for each or a single value for all.
 
     `extra` begins with the three numbers of rows.EXECUTION_EXTRA, which apply to all executions. Their errors follow,
-    compressed by similar_texts.py. At level 1, only a segment of one execution can have an extra.
+    compressed by similar_texts.py.
     """
 
     first: int
@@ -86,8 +59,8 @@ class Segment:
     previous: bytes
     heads: bytes
     state: bytes
-    times: bytes = NO_TIMES
-    extra: bytes = b""
+    times: bytes
+    extra: bytes
 
     @property
     def end(self) -> int:
@@ -97,16 +70,6 @@ class Segment:
     @property
     def ids(self) -> Sequence[int]:
         return range(self.first, self.first + self.count)
-
-    def segments(self) -> "list[Segment]":
-        return [self]
-
-    def by_lease(self) -> "list[Segment]":
-        """Splits the executions into groups with one lease each. A segment is such a group already."""
-        return [self]
-
-    def failure_counts(self) -> Sequence[int]:
-        return (self.failures,) * self.count
 
     def rows(self) -> list[bytes]:
         """Returns the row of each execution."""
@@ -155,93 +118,6 @@ class Segment:
             self.extra and self.extra[:_ERRORS_AT] + Texts(self.extra[_ERRORS_AT:]).part(start, stop),
         )
 
-    def with_state(self, state: bytes, times: bytes) -> "Segment":
-        """Returns a copy with another state. `times` has one value for each execution, or one for all."""
-        return Segment(
-            self.first,
-            self.count,
-            self.jobs,
-            self.previous,
-            self.heads,
-            state,
-            times if len(times) == TIMES_BYTES else _shortest(times, TIMES_BYTES),
-            self.extra,
-        )
-
-    @property
-    def status(self) -> int:
-        return self.state[_STATUS_AT]
-
-    @property
-    def fired_ms(self) -> int:
-        return int.from_bytes(self.state[: _FAILURES.start])
-
-    @property
-    def failures(self) -> int:
-        return int.from_bytes(self.state[_FAILURES], "big")
-
-    @property
-    def suspicion(self) -> int:
-        return self.state[_SUSPICION_AT]
-
-    @property
-    def changed_ms(self) -> int:
-        return int.from_bytes(self.extra[_CHANGED_MS])
-
-    @property
-    def first_began_ms(self) -> int:
-        return int.from_bytes(self.extra[_FIRST_BEGAN_MS])
-
-    def time_bounds_ms(self, ended_by_ms: int = 0) -> tuple[int, int]:
-        """Returns a lower and an upper bound on the time of each execution's latest firing, lease, start or end.
-
-        If the caller knows that no attempt ended after some time, passing it as `ended_by_ms` saves unpacking `times`.
-        """
-        earliest_ms = int.from_bytes(max(self.state[FIRED_MS], self.state[LEASED_MS]))
-        return earliest_ms, max(earliest_ms, ended_by_ms or max(id_columns.unpack_ids(self.times)))
-
-    def profile_keys(self) -> Sequence[bytes]:
-        """Returns each execution's 4-byte profile id, or a single id if the segment has one head for all."""
-        if len(self.heads) == HEAD_BYTES:
-            return (self.heads[_PROFILE],)
-        return struct.unpack("12x4s" * self.count, self.heads)
-
-    def leased(self, lease_and_status: bytes) -> "Segment":
-        """Returns the executions as they are at the start of their next attempt, under this lease."""
-        return self.with_state(self.state[:ATTEMPT_AT] + (self.failures + 1).to_bytes(2) + lease_and_status, NO_TIMES)
-
-    def with_status(self, status: bytes, times: bytes) -> "Segment":
-        """Like `with_state`, but changes only the status byte of the state."""
-        return self.with_state(self.state[:_STATUS_AT] + status, times)
-
-    def failed(self, status: bytes, times: bytes, extra: bytes, *, clears_suspicion: bool) -> "Segment":
-        """Returns the executions with one more failure counted, and with the given status, times and extra."""
-        counts = struct.pack(">HB", self.failures + 1, 0 if clears_suspicion else self.suspicion)
-        state = self.state[: _FAILURES.start] + counts + self.state[_SUSPICION_AT + 1 : _STATUS_AT] + status
-        times = _shortest(times, TIMES_BYTES)
-        return Segment(self.first, self.count, self.jobs, self.previous, self.heads, state, times, extra)
-
-    def after_backoff(self, status: bytes) -> "Segment":
-        """Returns the executions with the given status, and with the time of their retry (`changed_ms`) cleared."""
-        state, extra = self.state[:_STATUS_AT] + status, keys.pack_id(0) + self.extra[_CHANGED_MS.stop :]
-        return Segment(self.first, self.count, self.jobs, self.previous, self.heads, state, self.times, extra)
-
-    def released(self, status: bytes) -> "Segment":
-        """Like `with_status`, for executions that a worker released without starting.
-
-        If they have never failed or lost a lease, their attempt number returns to 0, as if they had not been leased.
-        """
-        if self.extra or any(self.state[_FAILURES_AND_LOST_LEASES]):
-            return self.with_status(status, self.times)
-        return self.with_state(
-            self.state[:ATTEMPT_AT] + bytes(2) + self.state[LEASE.start : _STATUS_AT] + status, self.times
-        )
-
-    @property
-    def head_column(self) -> bytes:
-        """The heads, expanded to one for each execution."""
-        return self.heads if len(self.heads) > HEAD_BYTES else self.heads * self.count
-
 
 def _cut(column: bytes, width: int, start: int, stop: int) -> bytes:
     return _shortest(column[start * width : stop * width], width)
@@ -253,49 +129,19 @@ def _shortest(column: bytes, width: int) -> bytes:
     return first if column == first * (len(column) // width) else column
 
 
-def segment(first: int, jobs: bytes, heads: Sequence[bytes], state: bytes) -> Segment:
-    """Builds a segment of new executions. Each item of `heads` is the previous execution's id followed by the head."""
-    one = heads[0]
-    if one == heads[-1] and heads.count(one) == len(heads):
-        return Segment(first, len(heads), jobs, one[:PREVIOUS_BYTES], one[PREVIOUS_BYTES:], state)
-    words = array("Q", b"".join(heads))
-    previous, head_column = words[::3].tobytes(), id_columns.interleave(words[1::3].tobytes(), words[2::3].tobytes())
-    return Segment(
-        first, len(heads), jobs, _shortest(previous, PREVIOUS_BYTES), _shortest(head_column, HEAD_BYTES), state
-    )
-
-
-def within_chunks(segments: Iterable[Segment]) -> list[Segment]:
-    """Splits segments at the boundaries of chunks."""
-    pieces = []
+def row_in(segments: Iterable[Segment], execution: int) -> bytes | None:
+    """Returns an execution's row, or None if no segment has it."""
     for one in segments:
-        if one.first % CHUNK + one.count <= CHUNK:
-            pieces.append(one)
-        else:
-            pieces += [one.part(first, end) for first, end in chunk_ranges(one.first, one.end)]
-    return pieces
+        if one.first <= execution < one.end:
+            return one.part(execution, execution + 1).rows()[0]
+    return None
 
 
-def chunk_ranges(first: int, end: int) -> Iterator[tuple[int, int]]:
-    """Splits the ids from `first` to before `end` at chunk boundaries, and yields each (first, end)."""
-    while first < end:
-        stop = min(end, ((first >> CHUNK_BITS) + 1) << CHUNK_BITS)
-        yield first, stop
-        first = stop
-
-
-def of_row(number: int, row: bytes) -> Segment:
-    """Returns the segment of the single execution with the id `number`, from its row."""
-    return Segment(
-        number,
-        1,
-        row[:_PREVIOUS_AT],
-        row[_PREVIOUS_AT:_HEAD_AT],
-        row[_HEAD_AT:STATE_AT],
-        row[STATE_AT:_TIMES_AT],
-        row[_TIMES_AT : rows.EXECUTION_BYTES],
-        row[rows.EXECUTION_BYTES :],
-    )
+def without(segments: Iterable[Segment], gone: Set[int]) -> list[Segment]:
+    """Returns the parts of the segments that remain without these executions."""
+    return [
+        one.part(first, first + count) for one in segments for first, count in ranges_in(sorted(set(one.ids) - gone))
+    ]
 
 
 def joined(segments: Iterable[Segment]) -> list[Segment]:
@@ -331,23 +177,6 @@ def _join_column(pieces: Sequence[tuple[bytes, int]], width: int) -> bytes:
     if len(first) == width and all(column == first for column, _ in pieces):
         return first
     return b"".join([column if len(column) == width * count else column * count for column, count in pieces])
-
-
-def first(one: Segment) -> int:
-    """The sort key for segments."""
-    return one.first
-
-
-def ranges_of(column: bytes) -> list[tuple[int, int]]:
-    """Like `ranges_in`, for a packed column of ids."""
-    return as_one_range(column) or ranges_in(id_columns.unpack_ids(column))
-
-
-def as_one_range(column: bytes) -> list[tuple[int, int]]:
-    """Returns [(first, count)] if the column's ids are consecutive, and an empty list otherwise."""
-    first, last = int.from_bytes(column[: keys.ID_BYTES]), int.from_bytes(column[-keys.ID_BYTES :])
-    count = len(column) // keys.ID_BYTES
-    return [(first, count)] if last - first + 1 == count and column == column_of(first, count) else []
 
 
 # --- the stored form ---

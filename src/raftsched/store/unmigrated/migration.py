@@ -1,4 +1,4 @@
-"""Writes executions in a store that still has some in the forms of levels 1 to 3.
+"""Writes executions in a store that still has some outside execution blocks (executions.py).
 
 No scan migrates them: an execution moves into an execution block when it next changes.
 """
@@ -9,36 +9,32 @@ from raftsched.store import arrays, keys
 from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.writing import Events, Executions
-from raftsched.store.unmigrated.executions import GroupWriter
+from raftsched.store.unmigrated.executions import UnmigratedReader, remove
 from raftsched.store.writer import Writer
 
 
-class MigratingExecutions(Executions):
-    earlier_type = GroupWriter
+def open_executions(writer: Writer, events: Events) -> Executions:
+    """Returns the writer of executions. Only a store that has unmigrated ones pays for looking for them."""
+    return (_MigratingExecutions if UnmigratedReader(writer).has_any else Executions)(writer, events)
 
+
+class _MigratingExecutions(Executions):
     def __init__(self, writer: Writer, events: Events) -> None:
         super().__init__(writer, events)
-        self.earlier: GroupWriter = self.earlier_type(writer)
-        # No execution with a higher id is in a form of levels 1 to 3.
-        self._newest_earlier = self.earlier.newest_until(keys.MAX_ID)
+        # No execution with a higher id is unmigrated.
+        self._newest_unmigrated = self._unmigrated.newest_until(keys.MAX_ID)
 
     def _replace(self, batch: ExecutionBatch, results: Sequence[bytes]) -> None:
-        if earlier := self._remove_earlier(batch.ids):
-            self._create(earlier, ())
+        if moved := self._remove_unmigrated(batch.ids):
+            self._create(moved, ())
         super()._replace(batch, results)
 
     def _remove(self, execution_keys: Sequence[bytes]) -> None:
         self.flush()
-        self._remove_earlier(arrays.unpack(b"".join(execution_keys)))
+        self._remove_unmigrated(arrays.unpack(b"".join(execution_keys)))
         super()._remove(execution_keys)
 
-    def _remove_earlier(self, ids: Ints) -> ExecutionBatch:
-        """Removes and returns those of the executions that are in a form of levels 1 to 3."""
-        ids = ids[ids <= self._newest_earlier]
-        return self.earlier.remove(ids[self._pointers.in_pages(ids) == 0]) if len(ids) else ExecutionBatch.joined(())
-
-
-def groups_of(executions: Executions) -> GroupWriter:
-    """Returns the writer that the commands of levels 1 to 3 use."""
-    assert isinstance(executions, MigratingExecutions)
-    return executions.earlier
+    def _remove_unmigrated(self, ids: Ints) -> ExecutionBatch:
+        """Removes and returns those of the executions that are in no execution block."""
+        ids = ids[ids <= self._newest_unmigrated]
+        return remove(self._writer, ids[self._pointers.in_pages(ids) == 0]) if len(ids) else ExecutionBatch.joined(())

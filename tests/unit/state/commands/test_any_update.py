@@ -80,7 +80,7 @@ class AnyUpdate(AnyCommand):
         if row[rows.JOB_SCHEDULE] != _ONE_OFF:
             stored = schedules[row[rows.JOB_SCHEDULE]][rows.SCHEDULE.size :]
             every_ms = command_pb2.Schedule.FromString(stored).every_ms
-        return etag_of(id_gaps.in_force(self.node.machine.view()), row, payloads.get(key, b""), every_ms)
+        return etag_of(id_gaps.read(self.node.machine.view()), row, payloads.get(key, b""), every_ms)
 
 
 AnyUpdate.TestCase.settings = settings(max_examples=examples(4, soak=40), stateful_step_count=50, deadline=None)

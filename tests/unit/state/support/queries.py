@@ -8,10 +8,13 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.transitions import ExecutionState
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import Store
+from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.executions.writing import Executions
 from raftsched.store.jobs import profile_rows
 from raftsched.store.meta import meta_keys, meta_rows
-from raftsched.store.unmigrated.executions import GroupWriter
 from raftsched.store.writer import Writer
+from tests.unit.levels import raise_level
+from tests.unit.store.support import NoEvents
 
 CREATED_MS = 1_700_000_000_000
 
@@ -27,16 +30,16 @@ class Rows:
 
     @classmethod
     def at(cls, path: Path) -> "Rows":
-        return cls(Store(path / "state", map_size=1 << 30))
+        raise_level(store := Store(path / "state", map_size=1 << 30))
+        return cls(store)
 
     def add_name(self, kind: int, text: str) -> int:
-        table, txn = self.store.tables.interned, self.store.write
-        if (known := txn.get(keys.interned(kind, text), db=table)) is not None:
+        table, writer = self.store.tables.interned, Writer(self.store)
+        if (known := writer.get(table, keys.interned(kind, text))) is not None:
             return keys.unpack_small_id(known)
-        number = txn.stat(table)["entries"] + 1
-        txn.put(keys.interned(kind, text), keys.pack_small_id(number), db=table)
-        txn.put(keys.interned_text(kind, number), text.encode(), db=table)
-        self.store.commit()
+        number = writer.entries(table) + 1
+        self._put("interned", keys.interned(kind, text), keys.pack_small_id(number))
+        self._put("interned", keys.interned_text(kind, number), text.encode())
         return number
 
     def add_profile(self, *, namespace: str = "default", queue: str = "default", handler: str = "h") -> int:
@@ -85,7 +88,7 @@ class Rows:
         return self.jobs
 
     def delete_job(self, job: int) -> None:
-        self.store.write.delete(keys.pack_id(job), db=self.store.tables.jobs)
+        Writer(self.store).delete(self.store.tables.jobs, keys.pack_id(job))
         self.store.commit()
 
     def add_execution(
@@ -124,11 +127,9 @@ class Rows:
         value = rows.EXECUTION.pack(job, previous, scheduled_for_ms, *rest[:-5])
         if error or changed_ms:
             value += rows.EXECUTION_EXTRA.pack(changed_ms, 0, 0) + error.encode()
-        GroupWriter(Writer(self.store)).put(keys.pack_id(self.executions), value)
-        self.store.write.put(
-            meta_keys.META_STATE, meta_rows.StateRow(executions=self.executions).pack(), db=self.store.tables.meta
-        )
-        self.store.commit()
+        batch = ExecutionBatch.of_rows([keys.pack_id(self.executions)], [value])
+        Executions(Writer(self.store), NoEvents()).append(batch)
+        self._put("meta", meta_keys.META_STATE, meta_rows.StateRow(executions=self.executions).pack())
         return self.executions
 
     def add_dead_letter(self, namespace: str, dead_ms: int, execution: int) -> None:
@@ -152,5 +153,5 @@ class Rows:
         self._put("leases", keys.lease(session, token), row.pack())
 
     def _put(self, table: str, key: bytes, value: bytes) -> None:
-        self.store.put(getattr(self.store.tables, table), key, value)
+        Writer(self.store).put(getattr(self.store.tables, table), key, value)
         self.store.commit()

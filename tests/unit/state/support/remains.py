@@ -54,7 +54,7 @@ MAY_REMAIN = {
     ),
     "a revoked token must never work again": "meta:revoked_token",
     "caches of a bounded size": (
-        "GroupWriter._cached IdCache.* ObjectCache.* Queues.latest_count Store.*shared* Store._lasting _Verdicts.*"
+        "IdCache.* ObjectCache.* Queues.latest_count Store.*shared* Store._lasting _Verdicts.*"
     ),
     "one count for each kind": "AlertIndex.rule_counts SweepMarks._counts",
     "one flag for Fire and one for Lease": "Prefetcher._cold",

@@ -19,7 +19,7 @@ def etag(node: Node, job: int) -> str:
         every_ms = command_pb2.Schedule.FromString(schedule).every_ms
     payload = stored["payloads"].get(keys.pack_id(job), b"")
     return etag_of(
-        id_gaps.in_force(node.machine.view()),
+        id_gaps.read(node.machine.view()),
         row,
         keys.digest_key((payload,)) if len(payload) > SMALL_PAYLOAD_MAX_BYTES else payload,
         every_ms,

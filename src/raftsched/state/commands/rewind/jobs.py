@@ -18,7 +18,7 @@ from raftsched.state.rules.job_keys import places, replacing
 from raftsched.state.rules.occurrences import outages
 from raftsched.state.rules.stopping import pausing
 from raftsched.store import keys, rows
-from raftsched.store.jobs import job_table, key_rows, retirement_flags
+from raftsched.store.jobs import job_table, key_rows, names, retirement_flags
 from raftsched.store.jobs.dependency_rows import Kept
 
 # A command's work is limited by its count of written rows. Examining a recurring job counts as this many.
@@ -203,7 +203,7 @@ def _reopen(context: ApplyContext, schedule: Schedule, packed_job: bytes, job_ro
     context.ticks.note_early(schedule, profile.early_ms)
     outages.note_settings(context, schedule, profile.message)
     if name := rows.JobRow.unpack(job_row).name:
-        context.names.put(profile.message.namespace, name, packed_job)
+        names.put(context.writer, profile.message.namespace, name, packed_job)
     job_row = rows.changed_job(job_row, state=rows.JOB_AWAITING_TICKS)
     job_table.put(context.writer, packed_job, job_row)
     context.writer.put(context.tables.awaiting_ticks, job_row[rows.JOB_SCHEDULE] + packed_job, b"")

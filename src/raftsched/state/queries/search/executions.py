@@ -157,14 +157,13 @@ def _link_until(view: View, job: int, newest_id: int) -> int | None:
 
 
 class _Search:
-    """A scan across jobs. It reads the executions that the index cannot rule out or does not cover yet."""
+    """A scan across jobs. It reads the executions that the index cannot rule out."""
 
     def __init__(self, view: View, matcher: ExecutionMatcher) -> None:
         self._view = view
         self._reader = ExecutionReader(view)
         self._matcher = matcher
         self._index_states = self._matcher.index_states()
-        self._unindexed = execution_index.unindexed_until(view)
         self._window = _WINDOW
 
     def scan(self, newest: int) -> Iterator[Progress[int]]:
@@ -190,14 +189,13 @@ class _Search:
 
     def _candidates(self, newest: int) -> tuple[Ints, int]:
         """Returns the next ids to read, at or below `newest`, and the id at which to continue after them."""
-        is_indexed = newest > self._unindexed
-        if is_indexed and self._matcher.is_timed:
+        if self._matcher.is_timed:
             self._matcher.cost += LOOKUP_COST
             for bits in execution_index.BOUNDS_BITS:
                 time_bounds = execution_index.time_bounds_ms(self._view, bits, newest)
                 if time_bounds is not None and not self._matcher.overlaps(*time_bounds):
-                    return _NO_IDS, max((newest >> bits << bits) - 1, self._unindexed)
-        if is_indexed and self._index_states is not None:
+                    return _NO_IDS, max((newest >> bits << bits) - 1, 0)
+        if self._index_states is not None:
             self._matcher.cost += _WINDOW_COST
             return self._of_kinds(self._index_states, newest)
         self._matcher.cost += _WINDOW_COST * self._window // _WINDOW
@@ -210,11 +208,11 @@ class _Search:
         if newest - base < bits.bit_length():
             bits &= (2 << newest - base) - 1
         newest = base + bits.bit_length() - 1
-        if not bits or newest <= self._unindexed:
-            return _NO_IDS, max(newest, self._unindexed)
-        first = max(newest - newest % _WINDOW, self._unindexed + 1)
+        if not bits:
+            return _NO_IDS, max(newest, 0)
+        first = max(newest - newest % _WINDOW, 1)
         older = bits & (1 << first - base) - 1
-        return _ids(first, bits >> first - base), max(base + older.bit_length() - 1, self._unindexed)
+        return _ids(first, bits >> first - base), max(base + older.bit_length() - 1, 0)
 
 
 def _ids(first: int, bits: int) -> Ints:

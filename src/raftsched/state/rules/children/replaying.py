@@ -3,7 +3,7 @@
 A replay either *continues* or starts *afresh*. One that continues takes the journal and the family over, and reopens
 the failures that the handler has not gone past. One that starts afresh gets only the signals.
 
-From level 8 on, a replay that continues can first forget the end of the journal, and so begin at a step or a wait.
+A replay that continues can first forget the end of the journal, and so begin at a step or a wait.
 store/executions/journal_cuts.py finds that end.
 """
 
@@ -50,7 +50,7 @@ def forget_from(context: ApplyContext, execution: int, execution_row: bytes, fro
     Raises InvalidField, and has then written nothing.
     """
     writer = context.writer
-    if keeps_payload(context.level, execution_row):
+    if keeps_payload(execution_row):
         digest = journals.payload_digest(writer, execution, execution_row)
     else:
         digest = signal_rows.job_digest(writer, rows.number_at(execution_row, rows.EXECUTION_JOB))

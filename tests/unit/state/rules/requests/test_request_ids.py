@@ -110,7 +110,7 @@ def test_an_update_that_changes_nothing_is_recorded_too(node: Node) -> None:
 
 
 def etag(node: Node) -> str:
-    return etag_of(id_gaps.in_force(node.machine.view()), node.table("jobs")[0][1], b"", MINUTE_MS)
+    return etag_of(id_gaps.read(node.machine.view()), node.table("jobs")[0][1], b"", MINUTE_MS)
 
 
 def test_a_request_id_is_kept_as_long_as_idempotency_keys_on_every_replica(node: Node, tmp_path_factory: Any) -> None:
