@@ -7,6 +7,6 @@ from raftsched.state.machine import Machine
 
 def write_snapshot(machine: Machine, path: Path) -> tuple[int, int]:
     """Returns the snapshot's index and term."""
-    with machine.open_snapshot(passes=1) as image:
+    with machine.open_snapshot() as image:
         image.write_to(path)
         return image.index, image.term

@@ -12,9 +12,8 @@ from raftsched.model.errors import ImpossibleState, RaftschedError
 REGULAR = b"\x00"
 NO_OP = b"\x01"
 MEMBERSHIP = b"\x02"
-# An entry with a SetLevel command, which switches the cluster to a newer release's behaviour. A node of release 0.1.0
-# cannot run that behaviour, and must stop there. It stops at an unknown kind, but would silently skip an unknown
-# command in a REGULAR entry. A new cluster's first entry also sets the level, but is of the kind MEMBERSHIP.
+# An entry with a SetLevel command, which switches the cluster to a newer release's behaviour. It is applied like a
+# REGULAR entry, but no release, however old, skips it as an unknown command.
 LEVEL = b"\x03"
 
 

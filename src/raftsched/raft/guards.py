@@ -157,8 +157,7 @@ def counted_round(reply: peer_pb2.AppendReply, number: int) -> int:
 
     A round is a numbered heartbeat with which a leader checks, before a linearizable read, that it still leads. Only a
     successful reply counts, and not from a node that is recovering from a lost disk. A refusal may respond to a message
-    from an earlier term, and round numbers restart with each term. Leader and follower both apply this guard, because
-    either may run an older release that lacks it.
+    from an earlier term, and round numbers restart with each term.
     """
     return number if reply.success and reply.recovery == RECOVERED else 0
 

@@ -76,8 +76,8 @@ class StateMachine(Protocol):
         """Makes the applied entries durable and visible to readers. A power loss can undo only the latest commit."""
         ...
 
-    def open_snapshot(self, *, passes: int) -> AbstractContextManager[Snapshot]:
-        """Opens the committed state, to be read `passes` times. Any thread may call this."""
+    def open_snapshot(self) -> AbstractContextManager[Snapshot]:
+        """Opens the committed state, to be read once. Any thread may call this."""
         ...
 
     def discard(self) -> None:

@@ -11,8 +11,7 @@ events shows that the forgotten votes and acknowledgements no longer matter:
   before it lost its disk, since that candidate's log lacks the entry.
 
 The terms of a mere majority would not suffice: that candidate may be among the members that have not responded, and
-collect more votes later. The query for the terms and the barrier are encoded as messages that every release
-understands.
+collect more votes later. The query for the terms is a vote request that nobody grants.
 """
 
 import logging
@@ -93,8 +92,8 @@ class Recovery:
         if log.joined:
             return True
         if self.waits_for:
-            # The node does not acknowledge entries within CAUGHT_UP_ENTRIES of the commit index, because a leader of an
-            # older release promotes a learner that has acknowledged that much. Once a voter, this node could be needed
+            # The node does not acknowledge entries within CAUGHT_UP_ENTRIES of the commit index, because the leader
+            # promotes a learner that has acknowledged that much. Once a voter, this node could be needed
             # to commit its own barrier entry, which it may not acknowledge.
             is_close = match_index + CAUGHT_UP_ENTRIES >= commit_index
             # The node notices its barrier only by applying that entry. So the barrier is sent only once the node is

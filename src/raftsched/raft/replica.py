@@ -157,7 +157,7 @@ class Replica:
         self._journal.first_commands = commands
 
     def append_level(self, commands: list[bytes]) -> bool:
-        """Appends one entry of serialized SetLevel commands, which switch the cluster to a newer release's behaviour.
+        """Appends one entry of serialized commands that raise the cluster's level, or that drive a conversion.
 
         Returns False, and appends nothing, unless this node leads with a committed membership. The caller has checked
         that every member can run the new level. The entry is never queued or forwarded, because a node with an older
@@ -169,7 +169,7 @@ class Replica:
         return True
 
     def append_rewind(self) -> None:
-        """Appends an entry that sets the replicated clock back to this leader's time. Requires cluster level 2."""
+        """Appends an entry that sets the replicated clock back to this leader's time."""
         self._append(REGULAR, command_pb2.Entry(rewinds=True))
 
     def read_barrier(self, done: Callable[[int | None], None]) -> None:

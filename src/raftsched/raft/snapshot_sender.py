@@ -13,10 +13,9 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from raftsched.internal.v1.peer_pb2 import SnapshotChunk, SnapshotReply
-from raftsched.model.levels import Release
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.ports import Background, StateMachine
-from raftsched.raft.snapshot_chunks import Chunks, earlier_chunks, is_last, single_pass_chunks
+from raftsched.raft.snapshot_chunks import Chunks, chunks_of, is_last
 
 logger = logging.getLogger(__name__)
 
@@ -42,7 +41,6 @@ class Transfer:
     # Identifies the transfer in chunks and replies.
     number: int
     chunks: Chunks
-    is_single_pass: bool
     # The snapshot's index, or a lower bound until the first chunk is read.
     index: int
     # The monotonic times at which the transfer last advanced, last sent a chunk, and was last wanted.
@@ -80,8 +78,8 @@ class SnapshotSender:
         self._background = background
         self._send = send
         self._numbers = numbers
-        # The followers that need a snapshot and are in contact, each with its release if that is known.
-        self._wanted: dict[int, Release | None] = {}
+        # The followers that need a snapshot and are in contact.
+        self._wanted: set[int] = set()
         # By follower: its transfer, the earliest time for its next one, and why its last one failed.
         self._transfers: dict[int, Transfer] = {}
         self._retry_at_s: dict[int, float] = {}
@@ -106,14 +104,11 @@ class SnapshotSender:
     def problem(self) -> str:
         return next((failure for node, failure in self._failures.items() if node in self._wanted), "")
 
-    def start(self, node: int, release: Release | None) -> None:
-        self._wanted[node] = release
-        transfer = self._transfers.get(node)
-        if transfer and release and transfer.is_single_pass != _takes_single_pass(release):
-            self._end_transfer(node)
+    def start(self, node: int) -> None:
+        self._wanted.add(node)
 
     def pause(self, node: int) -> None:
-        self._wanted.pop(node, None)
+        self._wanted.discard(node)
 
     def stop(self, node: int) -> None:
         """Like `pause`, but the chunks in flight are lost."""
@@ -144,9 +139,9 @@ class SnapshotSender:
         follower needs after it are gone.
         """
         self._now_s = now_s
-        for node, release in self._wanted.items():
+        for node in self._wanted:
             if node not in self._transfers and now_s >= self._retry_at_s.get(node, -math.inf):
-                self._begin(node, is_single_pass=_takes_single_pass(release))
+                self._begin(node)
         for node, transfer in list(self._transfers.items()):
             if now_s - transfer.advanced_s >= _STALLED_AFTER_S or transfer.index < log_base:
                 logger.warning("aborting a stalled snapshot transfer", extra={"peer": node, "index": transfer.index})
@@ -168,7 +163,7 @@ class SnapshotSender:
             return None
         if reply.installed_index:
             self._end_transfer(node)
-            del self._wanted[node]
+            self._wanted.remove(node)
             self._failures.pop(node, None)
             logger.info("snapshot installed", extra={"peer": node, "index": reply.installed_index})
             return reply.installed_index
@@ -187,11 +182,10 @@ class SnapshotSender:
             transfer.sent, transfer.is_probing = transfer.received, False
         return None
 
-    def _begin(self, node: int, *, is_single_pass: bool) -> None:
-        generate = single_pass_chunks if is_single_pass else earlier_chunks
-        chunks, now_s = generate(self._machine, self._config.snapshot_chunk_bytes), self._now_s
+    def _begin(self, node: int) -> None:
+        chunks, now_s = chunks_of(self._machine, self._config.snapshot_chunk_bytes), self._now_s
         index = self._machine.committed_index
-        self._transfers[node] = Transfer(next(self._numbers), chunks, is_single_pass, index, now_s, now_s, now_s)
+        self._transfers[node] = Transfer(next(self._numbers), chunks, index, now_s, now_s, now_s)
         logger.info("sending snapshot", extra={"peer": node})
 
     def _fail(self, node: int, reason: str) -> None:
@@ -230,16 +224,12 @@ class SnapshotSender:
         if error is not None:
             self._fail(node, str(error))
             return
+        assert chunk is not None
         transfer.is_reading, transfer.advanced_s = False, self._now_s
-        if chunk is not None:
-            chunk.transfer, transfer.index = transfer.number, chunk.index
-            transfer.window.append(chunk)
-            transfer.drop_acknowledged()
+        chunk.transfer, transfer.index = transfer.number, chunk.index
+        transfer.window.append(chunk)
+        transfer.drop_acknowledged()
         self._read_next(node, transfer)
-
-
-def _takes_single_pass(release: Release | None) -> bool:
-    return release is not None
 
 
 def _probe(chunk: SnapshotChunk) -> SnapshotChunk:

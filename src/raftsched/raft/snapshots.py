@@ -120,7 +120,7 @@ class Snapshots:
     def resume(self, peer: int) -> None:
         """Starts a transfer if the peer needs a snapshot and has none in progress."""
         if self._replication.progress[peer].mode is Mode.SNAPSHOT:
-            self.sender.start(peer, self._wire.release_of(peer))
+            self.sender.start(peer)
 
     def poll(self, now_s: float) -> None:
         if self.sender.is_active:

@@ -17,7 +17,6 @@ from dataclasses import dataclass
 from functools import partial
 
 from raftsched.internal.v1 import peer_pb2
-from raftsched.model import levels
 from raftsched.model.levels import Release
 from raftsched.raft.peer_auth import NO_AUTH, PeerAuth
 from raftsched.raft.peer_connection import PeerConnection, Stall, peer_address, split_address
@@ -571,27 +570,15 @@ def _with_release(hello: peer_pb2.Hello, release: Release) -> peer_pb2.Hello:
     A release can run a range of levels: versions of the replicated behaviour (model/levels.py). A peer is admitted only
     if the two nodes' ranges overlap.
     """
-    # Release 0.1.0 reads only `version`, and admits a peer only if that is "0.1.0". So the field names the oldest
-    # release that can run this node's current level. At level 1 an old node admits this node. At a later level it
-    # refuses this node, and its log names the release to install.
-    hello.version = levels.RELEASE_OF_LEVEL[release.lowest]
     hello.release, hello.pins_level = release.name, release.pins_level
     hello.lowest_level, hello.highest_level = release.lowest, release.highest
     return hello
 
 
 def release_of(hello: peer_pb2.Hello) -> Release:
-    """Returns the sender's release.
-
-    A Hello without a range of levels counts as level 1 if it is from release 0.1.0. Any other such Hello gets level 0,
-    which no release runs, so that its sender is refused.
-    """
-    if hello.highest_level:
-        return Release(
-            hello.release[:_RELEASE_NAME_MAX_LENGTH], hello.lowest_level, hello.highest_level, hello.pins_level
-        )
-    level = levels.FIRST if hello.version == levels.RELEASE_OF_LEVEL[levels.FIRST] else 0
-    return Release(hello.version[:_RELEASE_NAME_MAX_LENGTH] or "of an unknown release", level, level)
+    """Returns the sender's release. If the Hello has no range of levels, that is level 0, which no release runs."""
+    name = (hello.release or hello.version)[:_RELEASE_NAME_MAX_LENGTH] or "of an unknown release"
+    return Release(name, hello.lowest_level, hello.highest_level, hello.pins_level)
 
 
 def _describe_mismatch(node_id: int, peer: Release, own: Release) -> str:

@@ -11,7 +11,6 @@ from pysyncobj.transport import Transport
 
 from raftsched.internal.v1 import peer_pb2
 from raftsched.model.errors import ImpossibleState
-from raftsched.model.levels import Release
 from raftsched.raft import guards
 from raftsched.raft.journal import JournalEntry
 from raftsched.raft.log import RaftLog
@@ -143,9 +142,6 @@ class Wire(Transport):  # type: ignore[misc]
         return drafts
 
     # --- towards the peers --------------------------------------------------------------------------------------------
-
-    def release_of(self, peer: int) -> Release | None:
-        return self._peers.peer_releases.get(peer)
 
     def has_capacity(self, to: int) -> bool:
         return self._peers.has_capacity(self.nodes[to])

@@ -27,9 +27,9 @@ def free_addresses(count: int) -> dict[int, str]:
 
 
 def call(address: str, first: peer_pb2.PeerMessage) -> PeerConnection:
-    """Connects to a node's peer port and sends `first`. A Hello without a version claims the oldest release."""
-    if first.HasField("hello") and not first.hello.version:
-        first.hello.version = levels.RELEASE_OF_LEVEL[levels.LOWEST]
+    """Connects to a node's peer port and sends `first`. A Hello without a release gets today's levels."""
+    if first.HasField("hello") and not (first.hello.version or first.hello.release):
+        first.hello.lowest_level, first.hello.highest_level = levels.LOWEST, levels.HIGHEST
     connection = PeerConnection(socket.create_connection(peer_address(address)))
     connection.send_blocking(first)
     return connection

@@ -88,15 +88,15 @@ class ManualBackground:
 class TextSnapshot:
     """A state's JSON, padded so that it needs several chunks."""
 
-    def __init__(self, text: str, passes: int) -> None:
+    def __init__(self, text: str) -> None:
         state = json.loads(text)
         self.index, self.term = state.get("index", 0), state.get("term", 0)
-        self._data, self._passes = text.encode() + b" " * 3_000, passes
+        self._data, self._is_read = text.encode() + b" " * 3_000, False
         self.size, self.head = 3_000, bytes(2)
 
     def pieces(self) -> Iterator[bytes]:
-        self._passes -= 1
-        assert self._passes >= 0
+        assert not self._is_read
+        self._is_read = True
         yield self.head
         yield self._data[2:]
         self.size, self.head = len(self._data), self._data[:2]
@@ -186,8 +186,8 @@ class ChainMachine:
         with suppress(FileNotFoundError):
             os.replace(self.path.with_suffix(".before"), self.path)
 
-    def open_snapshot(self, *, passes: int) -> AbstractContextManager[TextSnapshot]:
-        return nullcontext(TextSnapshot(self.path.read_text() if self.path.exists() else "{}", passes))
+    def open_snapshot(self) -> AbstractContextManager[TextSnapshot]:
+        return nullcontext(TextSnapshot(self.path.read_text() if self.path.exists() else "{}"))
 
     def discard(self) -> None:
         assert not self.is_applying

@@ -298,7 +298,7 @@ def test_a_snapshot_that_cannot_be_made_leaves_the_leader_leading(
 ) -> None:
     leader = leader_with_state(tmp_path)
 
-    def fail(**_: int) -> None:
+    def fail() -> None:
         raise OSError(28, "No space left on device")
 
     with monkeypatch.context() as patch:

@@ -302,11 +302,11 @@ def test_a_snapshot_that_cannot_be_made_is_not_tried_again_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     leader = leader_with_state(tmp_path)
-    tries: list[int] = []
+    tries: list[OSError] = []
 
-    def fail(*, passes: int) -> None:
-        tries.append(passes)
-        raise OSError("no space left on device")
+    def fail() -> None:
+        tries.append(OSError("no space left on device"))
+        raise tries[-1]
 
     monkeypatch.setattr(leader.machine, "open_snapshot", fail)
     leader.receive(2, append_reply=peer_pb2.AppendReply(needs_snapshot=True))

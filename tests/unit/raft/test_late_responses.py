@@ -32,7 +32,7 @@ def test_the_refusal_of_a_message_from_an_earlier_term_echoes_none_of_its_fields
     assert (refusal.term, refusal.append_reply) == (5, peer_pb2.AppendReply(last_index=1))
 
 
-def test_a_round_in_the_refusal_of_an_earlier_release_confirms_no_read(solo: Solo) -> None:
+def test_a_round_in_a_refusal_confirms_no_read(solo: Solo) -> None:
     solo.lead_with_quorum()
     reads: list[int | None] = []
     solo.replica.read_barrier(reads.append)

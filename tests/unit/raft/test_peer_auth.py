@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from raftsched.cli.certs import directory, signing
 from raftsched.internal.v1.peer_pb2 import Hello, PeerMessage
+from raftsched.model.levels import HIGHEST
 from raftsched.node.credentials.files import watch_tls
 from raftsched.raft.peer_auth import NO_AUTH, SECRET_PREFIX, PeerAuth, secret_auth
 from raftsched.raft.peer_connection import MAX_HANDSHAKE_BYTES, PeerConnection, peer_address
@@ -26,7 +27,7 @@ from tests.waiting import DEADLINE_S, eventually
 SEEDED = settings(derandomize=True, database=None, deadline=None, max_examples=100)
 SECRET = "0123456789abcdef" * 2
 OLD, NEW = secret_auth(SECRET), secret_auth(SECRET[::-1])
-HELLO = PeerMessage(hello=Hello(node=2, cluster="test", to=1, version="0.1.0"))
+HELLO = PeerMessage(hello=Hello(node=2, cluster="test", to=1, highest_level=HIGHEST))
 TLS_ALERT = b"\x15"
 
 
@@ -122,7 +123,7 @@ async def test_a_client_certificate_gets_no_response_even_as_a_guest_on_a_nodes_
         named.certificate, [directory.CertificateDirectory(certs.directory)._current_ca().sign(holder, 1)]
     )
     guest = PeerMessage(
-        hello=Hello(node=7, cluster="test", to=1, version="0.1.0", address=addresses.pop(3), membership_index=9)
+        hello=Hello(node=7, cluster="test", to=1, highest_level=HIGHEST, address=addresses.pop(3), membership_index=9)
     )
     async with running(tmp_path, addresses, watch_tls(own).value.auth):
         for first in (HELLO, guest):

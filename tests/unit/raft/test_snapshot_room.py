@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import peer_pb2
-from raftsched.model.levels import Release
 from raftsched.raft.ports import Shortage
 from tests.unit.raft.solo import Solo, entry
 from tests.unit.raft.solo_steps import chunks_from, leader_with_state
@@ -15,11 +14,9 @@ from tests.unit.raft.solo_steps import chunks_from, leader_with_state
 FITS_ALONE, NEVER_FITS = Shortage(5 << 20, 5 << 20), Shortage(5 << 20, (2 << 20) + 1)
 
 
-@pytest.fixture(params=[Release("today"), None], ids=["single pass", "earlier"])
-def leader(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Solo]:
+@pytest.fixture
+def leader(tmp_path: Path) -> Iterator[Solo]:
     with closing(leader_with_state(tmp_path / "leader")) as leader:
-        if request.param:
-            leader.transport.peer_releases[2] = request.param
         yield leader
 
 

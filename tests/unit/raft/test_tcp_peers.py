@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import peer_pb2
+from raftsched.model.levels import HIGHEST
 from raftsched.node.config import TlsFiles
 from raftsched.node.credentials.files import watch_tls
 from raftsched.raft import peer_handshake, tcp_peers
@@ -401,7 +402,7 @@ async def test_a_clients_certificate_does_not_make_a_node(tmp_path: Path) -> Non
     addresses = free_addresses(2)
     node = LiveNode(1, tmp_path / "data", addresses, auth=node_tls)
     await node.start()
-    hello = peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=2, cluster="test", to=1, version="0.1.0"))
+    hello = peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=2, cluster="test", to=1, highest_level=HIGHEST))
     try:
         for tls, respond in ((client_tls, "refusal"), (node_tls, "welcome")):
             connected = socket.create_connection(peer_address(addresses[1]))
