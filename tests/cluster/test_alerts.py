@@ -43,7 +43,6 @@ def expect(receiver: Receiver, types: list[str], *kinds: str) -> None:
 
 
 def subscribe(client: SyncClient, receiver: Receiver) -> None:
-    until(lambda: client.status().level > 1, "the level has risen")
     client.put_alert_channel("ops", url=receiver.url, secret=receiver.secret, cluster_alarms=True)
 
 

@@ -15,7 +15,6 @@ from raftsched.v1 import execution_pb2
 from tests.cluster.harness import Cluster
 from tests.cluster.processes import Process
 from tests.cluster.services import HANDLERS_VARIABLE
-from tests.released.releases import FIRST
 from tests.waiting import until
 
 # The handlers of each service's old and new release: one is added, one is renamed.
@@ -83,17 +82,6 @@ def test_a_rolling_deployment_under_load_uses_up_no_attempt(cluster: Cluster, cl
     assert outcomes(client, early) == ("SUCCEEDED",)
     shown = {worker.name: set(worker.handlers) for worker in client.status().workers if worker.name.endswith("new")}
     assert shown == {f"{name}-new": set(new.split()) for name, (_, new) in fleet}
-
-
-def test_a_worker_of_the_first_release_uses_up_no_attempt_either(cluster: Cluster, client: SyncClient) -> None:
-    (new,) = client.create_many([once("new")])
-    until(lambda: client.get(new).wait_reason == "no worker serves the queue default", "the job says why it waits")
-    cluster.start_worker("first", environment={HANDLERS_VARIABLE: "old"}, python=FIRST.python)
-    until(lambda: client.get(new).wait_reason.endswith("has the handler new"), "the worker has refused it")
-    (old,) = client.create_many([once("old")])
-    start(cluster, "present", "new")
-    cluster.wait_drained()
-    assert [outcomes(client, job) for job in (old, new)] == [("SUCCEEDED",)] * 2
 
 
 @pytest.mark.soak

@@ -5,7 +5,6 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import pytest
 
-from raftsched.model import levels
 from raftsched.model.limits import RESULT_MAX_BYTES
 from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
 from tests.cluster.api import error_of
@@ -14,11 +13,6 @@ from tests.cluster.job_steps import only_execution, queued_jobs, state_of
 from tests.cluster.processes import now_ms
 from tests.cluster.raw_worker import Message, RawWorker
 from tests.waiting import until
-
-
-@pytest.fixture(autouse=True)
-def _at_level_2(shared_cluster: Cluster) -> None:
-    until(lambda: all(status.level >= levels.LEVEL_2 for status in shared_cluster.statuses().values()), "level 2")
 
 
 def take(worker: RawWorker, queue: str) -> worker_pb2.LeaseBatch:

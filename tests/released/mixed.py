@@ -52,6 +52,22 @@ class MixedCluster(Cluster):
         self.nodes[number].start()
         self.wait_serving()
 
+    def run_until_exit(self, number: int) -> str:
+        """Starts a node that must exit by itself, and returns the output of this run."""
+        node = self.nodes[number]
+        earlier_bytes = node.log_path.stat().st_size if node.log_path.exists() else 0
+        node.start()
+        until(lambda: not node.alive, f"{node.name} exits")
+        return node.log_path.read_bytes()[earlier_bytes:].decode()
+
+    def refusal_to_start(self, number: int) -> str:
+        """Starts a node that must exit without changing its files, and returns its output."""
+        before = _contents(self.data_dir(number))
+        printed = self.run_until_exit(number)
+        assert self.nodes[number].exit_code == 1
+        assert _contents(self.data_dir(number)) == before
+        return printed
+
     def levels(self) -> set[int]:
         return {status.level or 1 for status in self.statuses().values()}
 
@@ -61,3 +77,8 @@ class MixedCluster(Cluster):
     def operate(self, *arguments: object, exit_code: int | None = 0) -> str:
         """Runs `raftsched cluster ARGUMENTS` and returns its output."""
         return command("cluster", *arguments, nodes=self.addresses.values(), exit_code=exit_code).output
+
+
+def _contents(directory: Path) -> dict[Path, bytes]:
+    """Returns the content of every file, except for LMDB's lock files, which have no data."""
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file() and path.name != "lock.mdb"}

@@ -8,11 +8,13 @@ import itertools
 import json
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 import grpc
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.raft.entries import content_of
 from raftsched.raft.log import RaftLog
 from raftsched.state.queries.executions import get_execution
@@ -23,7 +25,8 @@ from tests.cluster.harness import Cluster
 from tests.cluster.ledger import recorded_job
 from tests.cluster.processes import now_ms
 from tests.cluster.raw_worker import Message, RawWorker
-from tests.waiting import DEADLINE_S, sleep_while
+from tests.released.mixed import MixedCluster
+from tests.waiting import DEADLINE_S, sleep_while, until
 
 # Every tail must have one command of each set.
 _REQUIRED_COMMANDS = ({"create_jobs", "create_each", "create_many"}, {"fire"}, {"lease", "lease_many"}, {"ack"})
@@ -131,6 +134,29 @@ class _Load:
         return {key: [execution, lease.token] for key, execution in zip(keys, lease.execution_ids, strict=True)}
 
 
+def require_confirmed(cluster: MixedCluster, confirmed: Confirmed) -> None:
+    """Asserts that the cluster has the confirmed jobs and successes, and runs the other jobs of the default queue."""
+    cluster.wait_level(levels.HIGHEST)
+    cluster.start_worker("worker")
+    unfinished = confirmed.jobs.keys() - confirmed.successes.keys()
+    # The worker's log is much cheaper to poll than the list of all jobs.
+    until(lambda: {run.key for run in cluster.runs()} >= unfinished, "the other jobs have run")
+    jobs = partial(cluster.api.list_jobs, queue="default")
+    until(lambda: {job.state for job in jobs()} == {job_pb2.JOB_STATE_SUCCEEDED}, "all jobs succeed")
+    assert {run.key for run in cluster.runs()} == unfinished
+    assert {json.loads(job.payload)["key"]: job.id for job in jobs()} == confirmed.jobs
+    for key, (execution, token) in confirmed.successes.items():
+        found = [(one.id, one.token, one.state) for one in cluster.api.executions(confirmed.jobs[key])]
+        assert found == [(execution, token, execution_pb2.EXECUTION_STATE_SUCCEEDED)]
+        assert _result(cluster, execution) == key.encode()
+    cluster.wait_equal_digests()
+
+
+def _result(cluster: Cluster, execution: int) -> bytes:
+    request = execution_pb2.GetResultRequest(execution_id=execution, read=job_pb2.ReadOptions(linearizable=True))
+    return cluster.api.call(lambda node: node.executions.GetResult(request, timeout=DEADLINE_S)).result
+
+
 @dataclass(frozen=True)
 class Tail:
     """The tail of one node's log."""
@@ -145,7 +171,8 @@ class Tail:
 
 def read_tail(data_dir: Path, confirmed: Confirmed) -> Tail:
     """Reads a stopped node's tail. Opening the state adds today's tables to it, so pass a copy of a fixture."""
-    with closing(Store(data_dir / "state", any_level=True)) as store, store.read() as view, closing(RaftLog(data_dir / "log")) as log:
+    store, log = Store(data_dir / "state", any_level=True), RaftLog(data_dir / "log")
+    with closing(store), store.read() as view, closing(log):
         indexes = range(view.state().applied_index + 1, log.last_index + 1)
         commands = [command for index in indexes for command in content_of(log.entry(index).command).commands]
 

@@ -25,8 +25,8 @@ from raftsched.model.levels import HIGHEST
 from tests.cluster.commands import command
 from tests.cluster.processes import forked_output
 from tests.released.caller import order
-from tests.released.mixed import NEW, MixedCluster, each_release
-from tests.released.releases import FIRST, FOURTH, PREVIOUS, Released
+from tests.released.mixed import NEW, MixedCluster
+from tests.released.releases import FIRST, PREVIOUS, Released
 from tests.unit.api.jobs.create_forms import FORMS
 from tests.unit.api.jobs.partial_updates import HOUR, check_partial_updates
 from tests.unit.client.scripted_cluster import serving
@@ -198,7 +198,6 @@ async def test_a_create_is_repeated_after_the_level_has_risen(cluster: MixedClus
 
 
 @one_node
-@each_release(by_default=(FIRST, FOURTH, PREVIOUS))
 def test_an_old_worker_and_old_commands_work_at_the_new_level(cluster: MixedCluster, release: Released) -> None:
     def old_command(*arguments: object) -> dict:
         program = release.python, "-m", "raftsched.cli.main"

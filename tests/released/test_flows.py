@@ -1,4 +1,4 @@
-"""Flows that began under 0.4.0 continue after an upgrade, and workers of both releases can take turns with one."""
+"""Flows that began under 0.4.0 continue after an upgrade, and workers of two releases can take turns with one."""
 
 import asyncio
 import re
@@ -11,14 +11,12 @@ from tests.conformance.builds import PROGRAMS
 from tests.conformance.flows.directed import World
 from tests.conformance.flows.scripts import RESULTS, block, drain, spawn, step, wait
 from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import FOURTH
+from tests.released.releases import FOURTH, PREVIOUS
 from tests.waiting import DEADLINE_S, eventually
 
 pytestmark = [
     pytest.mark.cluster,
-    pytest.mark.parametrize("release", [FOURTH], ids=str),
-    # A lease must outlast the restart of the only node.
-    pytest.mark.parametrize("cluster", [{"nodes": 1, "session_ttl_ms": 60_000}], indirect=True),
+    pytest.mark.parametrize("cluster", [{"nodes": 1}], indirect=True),
 ]
 
 TIMEOUT = block("try", wait("late", ms=1), otherwise=[step("remind")])
@@ -26,16 +24,14 @@ TIMEOUT = block("try", wait("late", ms=1), otherwise=[step("remind")])
 
 def interpreter(python: str) -> list[str]:
     """Returns the command that interprets scripts. Release 0.4.0 spells `astep` as `step_async`, and so on."""
-    if python == NEW:
+    if python in (NEW, PREVIOUS.python):
         return [python, str(PROGRAMS / "flows.py")]
     source = (PROGRAMS / "flows.py").read_text().replace(".await_(", ".await(")
     return [python, "-c", re.sub(r"\.a(step|spawn|results|cancel|patched|wait|wait_any)\(", r".\1_async(", source)]
 
 
-@pytest.mark.parametrize("upgrades_worker", [True, pytest.param(False, marks=pytest.mark.soak)])
-async def test_parents_that_wait_during_the_upgrade_continue(
-    cluster: MixedCluster, old: str, upgrades_worker: bool
-) -> None:
+@pytest.mark.parametrize("release", [FOURTH], ids=str)
+async def test_parents_that_wait_during_the_upgrade_continue(cluster: MixedCluster, old: str) -> None:
     cluster.start_all(old)
     cluster.wait_level(4)
     async with Client([node := cluster.addresses[1]], timeout_s=DEADLINE_S) as client:
@@ -47,29 +43,23 @@ async def test_parents_that_wait_during_the_upgrade_continue(
             parent = await world.start("plain", step("a"), TIMEOUT, *stages, step("b"))
             timed = await world.start("plain", step("a"), wait("go", ms=3_600_000), step("b"))
             dead = await world.start("plain", step("a"), spawn("", failing.name), wait(), RESULTS)
-            busy = await world.start("plain", step("a"), wait("go"), step("b"), a=[answer := asyncio.Future()])
-            await eventually(lambda: slow.asked and busy.asked, "the last child and the step have begun")
+            await eventually(lambda: slow.asked, "the last child has begun")
             await asyncio.gather(slow.waits_for("go"), parent.waits_for(""), timed.waits_for("go"), dead.dead_letter())
-            # The step of `busy` begins at level 4, and ends at level 5.
-            await asyncio.to_thread(cluster.replace, 1, NEW)
-            await asyncio.to_thread(cluster.wait_level, levels.HIGHEST)
-            answer.set_result("a")
-            await busy.waits_for("go")
             await drain(worker)
+        await asyncio.to_thread(cluster.replace, 1, NEW)
+        await asyncio.to_thread(cluster.wait_level, levels.HIGHEST)
 
-        if upgrades_worker:
-            # This flow has passed the patch, although its journal cannot show it.
-            timed.script = [block("patch", step("wrong"), name="change"), *timed.script]
+        # This flow has passed the patch, although its journal cannot show it.
+        timed.script = [block("patch", step("wrong"), name="change"), *timed.script]
         await parent.signal("late")
-        await asyncio.gather(slow.signal("go"), timed.signal("go"), busy.signal("go"), dead.replay())
-        async with world.worker(interpreter(NEW if upgrades_worker else old)):
+        await asyncio.gather(slow.signal("go"), timed.signal("go"), dead.replay())
+        async with world.worker(interpreter(NEW)):
             assert await parent.notes() == ["a", "timeout", "remind", "quick", "slow", "go", "b"]
             assert (parent.asked, quick.asked, slow.asked) == (["a", "remind", "b"], ["quick"], ["slow"])
             assert (await dead.notes(), dead.asked) == (["a", "child"], ["a"])
-            for flow in (timed, busy):
-                assert (await flow.notes(), flow.asked) == (["a", "go", "b"], ["a", "b"])
+            assert (await timed.notes(), timed.asked) == (["a", "go", "b"], ["a", "b"])
         assert (await parent.journal())[:4] == ["a DONE", "WAIT TIMED_OUT handled", "remind DONE", "first DONE"]
-        assert [(await flow.execution()).journal.warning for flow in (parent, timed, dead, busy)] == [""] * 4
+        assert [(await flow.execution()).journal.warning for flow in (parent, timed, dead)] == [""] * 3
 
 
 async def test_an_execution_alternates_between_the_workers_of_two_releases(cluster: MixedCluster, old: str) -> None:

@@ -1,18 +1,14 @@
 """Nodes of every release that were killed under load lose nothing that only their logs contain."""
 
-import json
 import shutil
 from pathlib import Path
 
 import pytest
 
-from raftsched.model import levels
-from raftsched.v1 import execution_pb2, job_pb2
 from tests.cluster.harness import SESSION_TTL_MS
 from tests.released.mixed import NEW, MixedCluster
 from tests.released.releases import RELEASES, Released
-from tests.released.tails import Confirmed, unmet_requirements
-from tests.waiting import DEADLINE_S, until
+from tests.released.tails import Confirmed, require_confirmed, unmet_requirements
 
 pytestmark = pytest.mark.parametrize("release", RELEASES, ids=str)
 
@@ -50,25 +46,4 @@ def test_confirmed_work_survives_and_the_other_jobs_run(
     # The former leader must discard the end of its tail, which no other node received.
     cluster.nodes[leader].start()
     cluster.wait_serving()
-    cluster.wait_level(levels.HIGHEST)
-    cluster.start_worker("worker")
-    unfinished = confirmed.jobs.keys() - confirmed.successes.keys()
-    # The worker's log is much cheaper to poll than the list of all jobs.
-    until(lambda: {run.key for run in cluster.runs()} >= unfinished, "the other jobs have run")
-    until(lambda: {job.state for job in cluster.api.list_jobs()} == {job_pb2.JOB_STATE_SUCCEEDED}, "all jobs succeed")
-    assert {run.key for run in cluster.runs()} == unfinished
-    _require_confirmed(cluster, confirmed)
-    cluster.wait_equal_digests()
-
-
-def _require_confirmed(cluster: MixedCluster, confirmed: Confirmed) -> None:
-    assert {json.loads(job.payload)["key"]: job.id for job in cluster.api.list_jobs()} == confirmed.jobs
-    for key, (execution, token) in confirmed.successes.items():
-        found = [(one.id, one.token, one.state) for one in cluster.api.executions(confirmed.jobs[key])]
-        assert found == [(execution, token, execution_pb2.EXECUTION_STATE_SUCCEEDED)]
-        assert _result(cluster, execution) == key.encode()
-
-
-def _result(cluster: MixedCluster, execution: int) -> bytes:
-    request = execution_pb2.GetResultRequest(execution_id=execution, read=job_pb2.ReadOptions(linearizable=True))
-    return cluster.api.call(lambda node: node.executions.GetResult(request, timeout=DEADLINE_S)).result
+    require_confirmed(cluster, confirmed)

@@ -40,9 +40,12 @@ print(json.dumps([one.job_id for one in sent] + [len([*app.client.list(lineariza
 
 
 # Release 0.3.0 is the last that does not sort sets, so its requests differ most from today's.
-@pytest.mark.parametrize("release", [THIRD, pytest.param(PREVIOUS, marks=pytest.mark.soak)], ids=str)
+@pytest.mark.parametrize(
+    ("release", "nodes"),
+    [(THIRD, "old"), *(pytest.param(PREVIOUS, nodes, marks=pytest.mark.soak) for nodes in ("old", "new"))],
+    ids=str,
+)
 @pytest.mark.parametrize("cluster", [{"nodes": 1}], indirect=True)
-@pytest.mark.parametrize("nodes", ["old", pytest.param("new", marks=pytest.mark.soak)])
 def test_a_repeat_finds_the_job_that_an_earlier_release_sent(cluster: MixedCluster, old: str, nodes: str) -> None:
     cluster.install(1, old if nodes == "old" else NEW)
     cluster.start()

@@ -1,4 +1,4 @@
-"""Task schedules pass from the workers' votes to the cluster, while a worker of 0.4.0 runs beside a new one."""
+"""The task schedules that a worker of 0.4.0 has stored, with its votes in their labels, pass to a new worker."""
 
 import pytest
 
@@ -28,9 +28,7 @@ app.run()
 
 @pytest.mark.parametrize("release", [FOURTH], ids=str)
 @pytest.mark.parametrize("cluster", [{"nodes": 1}], indirect=True)
-def test_schedules_survive_an_upgrade_and_a_rollback(
-    cluster: MixedCluster, old: str, request: pytest.FixtureRequest
-) -> None:
+def test_schedules_survive_a_conversion(cluster: MixedCluster, old: str, request: pytest.FixtureRequest) -> None:
     def start(python: str, name: str, priority: int) -> Process:
         command = [python, "-c", PROGRAM, cluster.addresses[1], str(priority), name]
         worker = Process(name, command, cluster.directory / f"{name}.log", {})
@@ -54,16 +52,11 @@ def test_schedules_survive_an_upgrade_and_a_rollback(
         assert first.terminate() == 0
         cluster.replace(1, NEW)
         cluster.wait_level(HIGHEST)
-        new = start(NEW, "new", 2)
+        start(NEW, "new", 2)
         until(lambda: stored() == {"shared": 2, "new": 0}, "the new worker's schedules have replaced the first's")
         assert not client.get("shared", linearizable=True).labels
-        start(old, "old", 1)
-        until(lambda: "old" in stored(), "the old worker has registered")
-        records, ran = [*client.audit()], len(ticks())
-        until(lambda: len(ticks()) >= ran + 3, "both workers have had many rounds")
-        assert (stored(), [*client.audit()]) == ({"shared": 2, "new": 0, "old": 0}, records)
-        assert new.terminate() == 0
-        until(lambda: stored() == {"shared": 1, "old": 0}, "the old worker has rolled the schedules back")
+        ran = len(ticks())
+        until(lambda: len(ticks()) > ran, "a tick follows the change")
         assert client.get("shared").id == shared.id
         times = ticks()
         assert [round(one - times[0], 3) for one in times] == [*range(len(times))]

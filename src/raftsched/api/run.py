@@ -30,7 +30,7 @@ from raftsched.model.errors import Settled, Unsettled
 from raftsched.node.config import NodeConfig
 from raftsched.node.conversion.checks import check_start
 from raftsched.node.conversion.engine import ConvertingEngine
-from raftsched.node.conversion.machine import STAND_IN
+from raftsched.node.conversion.machine import remove_stand_in
 from raftsched.node.core import Core
 from raftsched.node.credentials.files import Credentials
 from raftsched.node.engine import Engine
@@ -63,9 +63,8 @@ DNS_POLL_INTERVAL_S = 0.5
 class Node:
     """Owns the parts of one node, and starts and stops them in order. Also receives the core thread's notifications."""
 
-    def __init__(self, config: NodeConfig, engine_type: type[Engine] = Engine) -> None:
-        self._config, self._engine_type = config, engine_type
-        self._stop_asked = asyncio.Event()
+    def __init__(self, config: NodeConfig, engine_type: type[Engine], stop_asked: asyncio.Event) -> None:
+        self._config, self._engine_type, self._stop_asked = config, engine_type, stop_asked
         self._core_gone = asyncio.Event()
         self._health_changed = asyncio.Event()
         self._failure: BaseException | None = None
@@ -100,11 +99,10 @@ class Node:
             peers.close()
             if listener:
                 listener.socket.close()
-            if not (config.data_dir / STAND_IN).exists():
-                await asyncio.to_thread(check_start, config, unsettled, credentials.peer_auth_methods)
-            if self._stop_asked.is_set():
-                return
+            await asyncio.to_thread(check_start, config, unsettled.level, credentials.peer_auth_methods)
             raise
+        if self._engine_type is Engine:
+            await asyncio.to_thread(remove_stand_in, config.data_dir)
         server = ApiServer(
             self._core,
             listen=config.listen,
@@ -252,10 +250,11 @@ def run_node(config: NodeConfig) -> None:
 
 async def _run_with_fitting_machine(config: NodeConfig) -> None:
     """Runs the node, and starts it again whenever it begins or ends a conversion (node/conversion/)."""
-    engine_type = Engine
-    while True:
+    engine_type, stop_asked = Engine, asyncio.Event()
+    while not stop_asked.is_set():
         try:
-            return await Node(config, engine_type).run()
+            await Node(config, engine_type, stop_asked).run()
+            return
         except Unsettled:
             engine_type = ConvertingEngine
         except Settled:

@@ -66,9 +66,9 @@ class WorkerHub:
     Each stream adds and removes itself. All fields change on the event loop.
     """
 
-    def __init__(self, relay: Callable[[RelayCancel], bool] = lambda _relayed: False) -> None:
-        """`relay` causes `cancel_relayed` to be called on the hubs of all nodes. It returns False if it cannot."""
-        self._relay = relay
+    def __init__(self, relay: Callable[[RelayCancel], None] | None = None) -> None:
+        """`relay` causes `cancel_relayed` to be called on the hubs of all nodes. By default, this is the only hub."""
+        self._relay = relay or self.cancel_relayed
         self.failure_log = FailureLog()
         self.upload_budget = UploadBudget()
         # A stream holds this while it opens a session. Joining one needs no command, and is never delayed.
@@ -140,11 +140,12 @@ class WorkerHub:
         try:
             carriers = self._carriers(session, token)
             self._ask(leased, carriers, is_relayed=False)
-            if carriers or self._relay_phase(leased, RelayCancel.PHASE_ASK_CARRIER):
-                await asyncio.wait((response,), timeout=timeout_s * CARRIER_ONLY_FRACTION)
-                timeout_s *= 1 - CARRIER_ONLY_FRACTION
-            if not response.done() and self._ask_anywhere(leased):
-                await asyncio.wait((response,), timeout=timeout_s)
+            if not carriers:
+                self._relay_phase(leased, RelayCancel.PHASE_ASK_CARRIER)
+            await asyncio.wait((response,), timeout=timeout_s * CARRIER_ONLY_FRACTION)
+            if not response.done():
+                self._relay_phase(leased, RelayCancel.PHASE_ASK_ANY)
+                await asyncio.wait((response,), timeout=timeout_s * (1 - CARRIER_ONLY_FRACTION))
             return response.result() if response.done() else None
         finally:
             self._waiting[leased].remove(response)
@@ -178,13 +179,6 @@ class WorkerHub:
     def _carriers(self, session: int, token: int) -> list[ConnectedStream]:
         return [stream for stream in self._streams.get(session, []) if stream.has_carried(token)]
 
-    def _ask_anywhere(self, leased: LeasedExecution) -> bool:
-        """Sends the question over all of the session's streams. Returns False if the worker cannot be reached."""
-        if self._relay_phase(leased, RelayCancel.PHASE_ASK_ANY):
-            return True
-        self._ask(leased, self._streams.get(leased.session, []), is_relayed=False)
-        return leased.session in self._streams
-
     def _ask(self, leased: LeasedExecution, streams: list[ConnectedStream], *, is_relayed: bool) -> None:
         for stream in streams:
             question = next(self._next_question)
@@ -192,10 +186,8 @@ class WorkerHub:
             self._questions.pop(question - MAX_OPEN_QUESTIONS, None)
             stream.send(cancel_message(leased.execution, leased.token, worker_pb2.CANCEL_REASON_REQUESTED, question))
 
-    def _relay_phase(self, leased: LeasedExecution, phase: RelayCancel.Phase) -> bool:
-        return self._relay(
-            RelayCancel(phase=phase, session=leased.session, execution=leased.execution, token=leased.token)
-        )
+    def _relay_phase(self, leased: LeasedExecution, phase: RelayCancel.Phase) -> None:
+        self._relay(RelayCancel(phase=phase, session=leased.session, execution=leased.execution, token=leased.token))
 
     def _resolve(self, leased: LeasedExecution, *, dropped: bool) -> None:
         for response in self._waiting.get(leased, []):
@@ -206,8 +198,9 @@ class WorkerHub:
 def _order_stop(stream: ConnectedStream, ended: LeaseEnded, execution: int) -> None:
     """Orders the worker to stop a handler, and to say when it has stopped if a key or a limit waits for that.
 
-    A worker before 0.5.0 says so only after the reason REQUESTED, so it gets that reason for a job key. Its handlers
-    may rely on the reason REPLACED under an overlap policy, or on RUN_TIMEOUT, so then the node frees their places.
+    A worker without exchanges does not know `awaits_stop`. It reports a stop only after the reason REQUESTED, so it
+    gets that reason for a job key. Its handlers may rely on the reason REPLACED under an overlap policy, or on
+    RUN_TIMEOUT, so then the node frees their places.
     """
     message = cancel_message(execution, ended.token, ended.reason)
     if execution in ended.awaited:

@@ -39,12 +39,12 @@ def time_for_requests_ms(clock: ClusterClock, machine: Machine) -> int:
     # Until the rewind, the replicated clock is far ahead of the true time. A job that is due between those two times
     # would fire at once, so requests are refused.
     may_be_corrected = clock.was_just_set_back and now_ms - clock.own_wall_ms > REWIND_FROM_MS
-    if may_be_corrected or _needs_rewind(wall_ms, replicated_ms, machine):
+    if may_be_corrected or _needs_rewind(wall_ms, replicated_ms):
         raise ClockUnsure()
     return now_ms
 
 
-def _needs_rewind(wall_ms: int, replicated_ms: int, machine: Machine) -> bool:
+def _needs_rewind(wall_ms: int, replicated_ms: int) -> bool:
     return EARLIEST_MS <= wall_ms < replicated_ms - REWIND_FROM_MS
 
 
@@ -66,7 +66,7 @@ class ClockRewinder:
         # The wall clock is compared with the timestamp of the log's last entry, and not with the applied state's. The
         # log may have a rewind that is not applied yet, which must not be repeated.
         stamped_ms = self._replica.stamped_ms
-        is_needed = self._replica.is_leader and _needs_rewind(self._clock.wall_ms(), stamped_ms, self._machine)
+        is_needed = self._replica.is_leader and _needs_rewind(self._clock.wall_ms(), stamped_ms)
         if not is_needed or not self._clock.is_confirmed:
             self._ahead_since_s = None
             return None

@@ -431,15 +431,13 @@ class Core:
         """
         return await self.hub.ask_to_drop(session, execution, token, timeout_s)
 
-    def relay_cancel(self, relayed: command_pb2.RelayCancel) -> bool:
+    def relay_cancel(self, relayed: command_pb2.RelayCancel) -> None:
         """Sends a request to cancel a leased execution, or its worker's response, to all nodes through the log.
 
-        The worker may be connected to another node than the caller who cancels. Returns False at cluster level 1, which
-        lacks this command.
+        The worker may be connected to another node than the caller who cancels.
         """
         # If the command is lost, the cancel times out, as it does when the worker does not respond.
         self.submit_nowait(command_pb2.Command(relay_cancel=relayed), 1, lambda _result: None)
-        return True
 
     def drain(self) -> None:
         """Begins a graceful stop: this node fires and leases nothing more, while work in flight continues."""

@@ -315,7 +315,6 @@ class Engine:
         if self.replica.is_leader:
             self._verify_timer.poll(now_s)
             late_ms = grace_ms(self._notes.longest_delay_ms(now_s), self._config.session_ttl_ms)
-            late_ms = late_ms
             if (bulk_wait_s := self._bulk_loop.poll(now_s)) is not None:
                 # Its search reads the store's latest commit.
                 self.replica.freshen_commit()
@@ -354,7 +353,7 @@ class Engine:
 
     def _deferred_timers(self, now_s: float) -> Deferred:
         watch = self.disk_watch
-        return Deferred(watch.is_suspended, run_timeouts=now_s < watch.suspended_until_s, checksums=watch.is_any_tight)
+        return Deferred(watch.is_suspended, run_timeouts=now_s < watch.suspended_until_s)
 
     def _forecast_disk(self, now_s: float) -> None:
         if (disk := self.disk_watch.reading) is None or self.health != cluster_pb2.NODE_HEALTH_SERVING:
@@ -614,7 +613,7 @@ class Engine:
         self._report_corruption()
 
     def _report_corruption(self) -> None:
-        """Sends the due reports, from which the leader raises an alarm. Older releases would compare their digests."""
+        """Sends the due reports, from which the leader raises an alarm."""
         self._reports.send_overdue(self.clock.monotonic())
         self._transport.flush()
 

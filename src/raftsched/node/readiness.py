@@ -1,8 +1,7 @@
 """Decides whether this node is ready to serve: it is a member, its disk responds, and it keeps up with a leader.
 
 The node probes whether it keeps up by making a linearizable read. That read completes only once all committed entries
-are replicated, flushed and applied here. So it detects a slow network, a backlog and a slow disk alike, whichever
-release the leader runs.
+are replicated, flushed and applied here. So it detects a slow network, a backlog and a slow disk alike.
 """
 
 import logging

@@ -1,7 +1,6 @@
 """The background loop that proposes the wait times and run times of executions, as this node has measured them.
 
-The state machine adds them to each queue's replicated history, a time series for charts, which needs cluster level 3.
-From level 6 on, each handler has a history too.
+The state machine adds them to the replicated history of each queue and handler, a time series for charts.
 """
 
 from itertools import count
@@ -47,7 +46,7 @@ class TimingsLoop:
         if now_s >= self._queues_s or is_draining:
             self._queues_s = now_s + EVERY_S
             records = self._take_queues()
-        level, now_ms = self._machine.level, self._machine.now_ms
+        now_ms = self._machine.now_ms
         if self._timings.handlers:
             records = records or [command_pb2.RecordTimings(bucket_ms=bucket_of(now_ms))]
             records[-1].by_handler.extend(self._timings.handlers.take(MAX_HANDLERS, now_ms))

@@ -28,6 +28,12 @@ logger = logging.getLogger(__name__)
 
 # A member must have responded this recently. After a longer silence it may be restarting with the old release.
 IN_CONTACT_S = 1.0
+_SEALED = levels.RELEASE_OF_LEVEL[levels.LOWEST]
+WAYS_TO_CONVERT = (
+    "Either stop all nodes, and start them with this release, which converts their data. Or run all nodes with"
+    f" {_SEALED} and without [upgrade] hold until they have finished migrating, and then upgrade them one by one. See"
+    " docs/operating/upgrade.md"
+)
 
 
 class Upgrade:
@@ -67,7 +73,7 @@ class Upgrade:
         Returns 0.0 if it did, so that the core thread's loop runs again without sleeping, and otherwise None.
         """
         if self._replica.last_log_index == 0:
-            self._refuse_earlier_cluster()
+            self.refuse_earlier_cluster()
             self._announced |= self._transport.peer_releases
         if self._machine.level != self._level:
             self._on_level_changed()
@@ -79,7 +85,7 @@ class Upgrade:
             for member, release in releases.items()
             if release is None or release.highest < next_level
         }
-        if (common := self._common_level(releases.values())) < next_level:
+        if self._common_level(releases.values()) < next_level:
             return None
         if self._proposed == (self._replica.term, next_level) or not self._leads_all_members(now_s):
             return None
@@ -108,15 +114,18 @@ class Upgrade:
                     )
         return LevelView(self._level, self._own.highest, releases, tuple(obstacles), tuple(alarms))
 
-    def _refuse_earlier_cluster(self) -> None:
-        """Raises CannotConvert if this empty node is to join peers that stay below its lowest level."""
+    def refuse_earlier_cluster(self) -> None:
+        """Raises CannotConvert if a peer keeps the cluster below the lowest level, where this node could never serve.
+
+        A node with a log does not stop for a peer whose release is too old, because the transport shuts that peer out.
+        """
         for peer, release in self._transport.peer_releases.items():
-            if (release.lowest if release.pins_level else release.highest) < levels.LOWEST:
-                held = " with [upgrade] hold = true" if release.pins_level else ""
-                raise CannotConvert(
-                    f"node {peer} runs raftsched {release.name}{held}, and this release needs level {levels.LOWEST}:"
-                    f" first bring the cluster to {levels.RELEASE_OF_LEVEL[levels.LOWEST]} without `hold`"
-                )
+            runs = f"node {peer} runs raftsched {release.name}"
+            if release.highest < levels.LOWEST:
+                if self._replica.last_log_index == 0:
+                    raise CannotConvert(f"{runs}. {WAYS_TO_CONVERT}")
+            elif release.pins_level and release.lowest < levels.LOWEST:
+                raise CannotConvert(f"{runs}, and pins level {release.lowest}. {WAYS_TO_CONVERT}")
 
     def _first_commands(self) -> list[bytes]:
         common = self._common_level(one or self._announced.get(member) for member, one in self._releases().items())

@@ -243,11 +243,7 @@ class VerifyTimer:
             self._submit(command_pb2.Command(verify=command_pb2.Verify()), 1, self._on_result)
 
     def _elapsed_ms(self, now_s: float) -> float:
-        """Returns the time since the last verification began.
-
-        From cluster level 2 on, the replicated state records that start. At level 1, only verifications since this
-        process started are known, and without one the time counts from the process's start.
-        """
+        """Returns the time since the last verification began, as the replicated state records it."""
         since_ms, now_ms = self._machine.unverified_since_ms(), self._clock.wall_ms()
         # A start in the future was recorded before the clocks were corrected, and is ignored.
         if 0 < since_ms <= now_ms:

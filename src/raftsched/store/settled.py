@@ -12,6 +12,7 @@ from raftsched.store.environment import View, level_of
 from raftsched.store.jobs.declarations import queued_dependency_work
 from raftsched.store.jobs.dependency_rows import WorkKind
 
+ADDING_CHECKSUMS = "adding checksums"
 # The rows in which the migrations keep their positions: the table, the key, and the work that is left.
 _POSITIONS = (
     ("census", b"\x05", "counting jobs"),
@@ -29,7 +30,7 @@ def unsettled_parts(view: View) -> Iterator[str]:
         yield f"rising from level {level}"
     tables = view.tables
     if coverage.read(lambda key: view.get(tables.meta, key)) != coverage.END:
-        yield "adding checksums"
+        yield ADDING_CHECKSUMS
     yield from (work for table, key, work in _POSITIONS if view.get(getattr(tables, table), key) is not None)
     if any(view.entries(getattr(tables, table)) for table in _EARLIER_READY_QUEUES):
         yield "moving the ready queue"

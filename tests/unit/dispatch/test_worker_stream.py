@@ -328,7 +328,7 @@ async def test_a_worker_is_asked_whether_it_has_begun(setup: Setup, begun: bool)
 
 async def test_asking_a_silent_or_absent_worker_returns_none(setup: Setup) -> None:
     assert await setup.hub.ask_to_drop(7, 5, 9, timeout_s=EXPIRING_S) is None
-    assert await setup.hub.ask_to_drop(8, 5, 9, timeout_s=5) is None
+    assert await setup.hub.ask_to_drop(8, 5, 9, timeout_s=EXPIRING_S) is None
 
 
 async def test_a_stream_that_floods_is_refused_with_a_typed_error(

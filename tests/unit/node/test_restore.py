@@ -7,9 +7,11 @@ import lmdb
 import pytest
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import FeedPositionLost, StoreCorrupt
 from raftsched.node.identity import NAME, RESTORING, Identity
 from raftsched.node.restore import restore
+from raftsched.node.upgrade import set_level_command
 from raftsched.state.machine import Machine
 from raftsched.state.queries.feed import check_position
 from raftsched.store import keys
@@ -27,9 +29,9 @@ def applied(path: Path) -> Machine:
     """Returns a committed state with members, shard assignments and a worker session."""
     machine = Machine(Store(path), node_id=1)
     members = command_pb2.Entry(now_ms=5, membership=command_pb2.Membership(members=NODES).SerializeToString())
+    members.commands.extend(map(set_level_command, range(levels.FIRST + 1, levels.LOWEST + 1)))
     machine.apply_entry(1, 1, members.SerializeToString())
     commands = [
-        command_pb2.Command(set_level=command_pb2.SetLevel(level=2, release="0.2.0")),
         command_pb2.Command(assign_shards=command_pb2.AssignShards(owners=[2] * keys.SHARDS)),
         command_pb2.Command(open_session=command_pb2.OpenSession(worker="w", queues=["q"], ttl_ms=9_000)),
     ]
@@ -163,7 +165,6 @@ def test_a_single_restored_node_leads_although_it_may_bootstrap_no_cluster(backu
     restore(backup, data_dir, OWNER)
     engine = open_engine(data_dir, new_cluster=False)
     assert engine.view().has_cluster_state
-    run_until(engine, lambda: engine.machine.level > 2)
-    # No entry ends at level 3, whose migration of pauses would then run.
-    assert engine.machine.level == 4
+    run_until(engine, lambda: engine.machine.level == levels.HIGHEST)
+    assert engine.replica.is_leader
     engine.close(commit=False)

@@ -389,11 +389,10 @@ def verifications_within(seconds: int, engine: Engine, clock: ManualClock) -> in
     return len(found)
 
 
-@pytest.mark.parametrize("is_at_level_1", [False, True])
 @pytest.mark.parametrize(("every_ms", "count"), [(60_000, 3), (0, 0)])
-def test_the_interval_is_kept(tmp_path: Path, is_at_level_1: bool, every_ms: int, count: int) -> None:
+def test_the_interval_is_kept(tmp_path: Path, every_ms: int, count: int) -> None:
     clock = ManualClock(wall=START_MS)
-    with running(tmp_path, clock, verify_every_ms=every_ms, upgrade_hold=is_at_level_1) as engine:
+    with running(tmp_path, clock, verify_every_ms=every_ms) as engine:
         assert verifications_within(220, engine, clock) == count
 
 

@@ -1,8 +1,8 @@
 """The background loop that looks for alerts to raise or resolve, and proposes them as ReportAlerts commands.
 
 Three *watches* do the looking: `AlarmWatch` for conditions of the cluster, `JobWatch` for jobs that are overdue, and
-`SummaryWatch` for the alerts that stand in for many jobs at once. Only one report is in flight at a time. Alerts need
-cluster level 2, and the loop is idle while the node is not serving.
+`SummaryWatch` for the alerts that stand in for many jobs at once. Only one report is in flight at a time. The loop is
+idle while the node is not serving.
 """
 
 from collections.abc import Callable

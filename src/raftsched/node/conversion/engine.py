@@ -14,6 +14,7 @@ from raftsched.node.conversion.machine import ConvertingMachine, open_stand_in
 from raftsched.node.engine import LONGEST_WAIT_S, Engine
 from raftsched.node.upgrade import set_level_command
 from raftsched.state.results import Rejected
+from raftsched.store.settled import ADDING_CHECKSUMS
 from raftsched.v1 import cluster_pb2
 
 logger = logging.getLogger(__name__)
@@ -42,6 +43,7 @@ class ConvertingEngine(Engine):
         if self._diverged:
             self._report_corruption()
             return LONGEST_WAIT_S
+        self._upgrade.refuse_earlier_cluster()
         wait_s = self.replica.tick() if self.machine.left else 0.0
         if not self.machine.left:
             self.machine.commit()
@@ -54,7 +56,7 @@ class ConvertingEngine(Engine):
         self._transport.flush()
         if now_s >= self._log_at_s:
             self._log_at_s = now_s + LOG_EVERY_S
-            logger.info("%s", self._progress(), extra={"applied_index": self.machine.applied_index})
+            logger.info("%s", self._progress())
         if self.replica.is_leader and self.machine.applied_index == self.replica.last_log_index and self._propose():
             return 0.0
         return min(wait_s, LONGEST_WAIT_S, max(0.0, self._reports.next_overdue_s - now_s))
@@ -72,17 +74,17 @@ class ConvertingEngine(Engine):
         return self.replica.append_level([command_pb2.Command(tick=tick).SerializeToString()] * _TICKS_PER_ENTRY)
 
     def _obstacle(self) -> str:
-        pinned = [node for node, release in self._transport.peer_releases.items() if release.pins_level]
-        if pinned and self.machine.level < levels.LOWEST:
-            return f"node {pinned[0]} has [upgrade] hold = true"
-        if self.disk_watch.is_any_tight:
+        if self.disk_watch.is_any_tight and ADDING_CHECKSUMS in self.machine.left:
             return "a node's disk is nearly full: free some space, or enlarge it"
         return "" if self.replica.has_quorum else "it needs a majority of the nodes, so start them with this release"
 
     def _progress(self) -> str:
         machine, obstacle = self.machine, self._obstacle()
-        done = f"; {machine.rewritten_bytes >> 20} MiB are rewritten" if machine.rewritten_bytes >> 20 else ""
-        text = f"node {self._config.node_id} converts the data of an earlier release: {', '.join(machine.left)}{done}"
+        text = (
+            f"node {self._config.node_id} converts the data of an earlier release: {', '.join(machine.left)}. Since its"
+            f" start, it has applied {machine.applied_index - machine.first_index:,} entries and rewritten"
+            f" {machine.rewritten_bytes >> 20:,} MiB, of a state of {machine.first_bytes >> 20:,} MiB"
+        )
         return f"{text}. It waits, because {obstacle}" if obstacle else text
 
     def submit(self, _command: command_pb2.Command, _ops: int, on_result: OnResult, **_options: object) -> None:

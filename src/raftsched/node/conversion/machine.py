@@ -13,18 +13,26 @@ from raftsched.state.machine import Machine
 from raftsched.state.results import Effects
 from raftsched.store import placeholder
 from raftsched.store.environment import Store
+from raftsched.store.files import disk_space
 from raftsched.store.image import Image
 from raftsched.store.settled import is_settled, unsettled_parts
 
 # The directory of the store that stands in for the state during a conversion. It exists from the conversion's start
-# until its end, also while the node is down.
+# until the live machine has opened the state, also while the node is down.
 STAND_IN = "converting"
 
 
 def open_stand_in(state: Path) -> Store:
     """Returns an empty store beside the state, whose readers get NodeNotReady."""
-    shutil.rmtree(path := state.with_name(STAND_IN), ignore_errors=True)
+    (path := state.with_name(STAND_IN)).mkdir(exist_ok=True)
+    for file in path.iterdir():
+        file.unlink()
     return Store(path, durable=False, is_placeholder=True)
+
+
+def remove_stand_in(data_dir: Path) -> None:
+    if (data_dir / STAND_IN).exists():
+        shutil.rmtree(data_dir / STAND_IN)
 
 
 class ConvertingMachine(Machine):
@@ -49,12 +57,14 @@ class ConvertingMachine(Machine):
         store.commit()
         super().__init__(store, node_id=node_id)
         self._follow()
+        # The applied index and the size of the state when this process opened it.
+        self.first_index, self.first_bytes = self.applied_index, disk_space.allocated_bytes(self._state / "data.mdb")
 
     def _open_sealed(self) -> Any:
         rules = sealed_rules()
         with live_errors():
             sealed = rules.machine(rules.store(self._state), node_id=self._node_id)
-        sealed.set_preemption(lambda: self._preempt())  # noqa: PLW0108 - it is set later
+        sealed.set_preemption(lambda: self._preempt())
         return sealed
 
     def _follow(self) -> None:
@@ -84,8 +94,8 @@ class ConvertingMachine(Machine):
                 self._sealed.commit()
             self._follow()
 
-    def open_snapshot(self, *, passes: int) -> AbstractContextManager[Image]:
-        image: AbstractContextManager[Image] = self._sealed.open_snapshot(passes=passes)
+    def open_snapshot(self) -> AbstractContextManager[Image]:
+        image: AbstractContextManager[Image] = self._sealed.open_snapshot(passes=1)
         return image
 
     def discard(self) -> None:
@@ -113,5 +123,3 @@ class ConvertingMachine(Machine):
         if self._sealed is not None:
             self._sealed.close()
         super().close()
-        if not self.left:
-            shutil.rmtree(self._store.path)
