@@ -42,13 +42,18 @@ CASES = {
 }
 
 
+def raise_level(machine: Machine) -> None:
+    """Takes the machine to the highest level in one entry, as a new cluster's first entry does."""
+    if missing := range(machine.level + 1, levels.HIGHEST + 1):
+        rises = ({"level": level, "release": levels.RELEASE_OF_LEVEL[level]} for level in missing)
+        entry = command_pb2.Entry(commands=[command_pb2.Command(set_level=one).SerializeToString() for one in rises])
+        machine.apply_entry(machine.applied_index + 1, max(1, machine.applied_term), entry.SerializeToString())
+
+
 def open_machine(directory: Path, *, durable: bool = True) -> Machine:
     """Opens a state machine and raises it to the highest level (feature version), at which real clusters run."""
     machine = Machine(Store(directory, durable=durable), node_id=NODE)
-    for level in range(machine.level + 1, levels.HIGHEST + 1):
-        command = command_pb2.Command(set_level={"level": level, "release": levels.RELEASE_OF_LEVEL[level]})
-        entry = command_pb2.Entry(commands=[command.SerializeToString()]).SerializeToString()
-        machine.apply_entry(machine.applied_index + 1, max(1, machine.applied_term), entry)
+    raise_level(machine)
     return machine
 
 

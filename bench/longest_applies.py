@@ -25,9 +25,9 @@ from pathlib import Path
 from typing import Any
 
 from bench.apply_hot_path import QUEUE, START_MS
+from bench.support.creates import convert_request
 from bench.support.machine import describe_run
 from bench.support.single_machine import DAY_MS, Bench, ack, fail, profile
-from raftsched.api.jobs.creation import convert_request
 from raftsched.api.jobs.interning_ahead import interning_commands, profiles_of
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.dispatch.fire_loop import FIRE_LIMIT
@@ -65,7 +65,7 @@ def _largest_batch(bench: Bench, job: Callable[[int], dict[str, Any]]) -> int:
     """Applies the commands that a node makes of a request."""
     jobs = [{"handler": "bench", **job(number)} for number in range(limits.BATCH_MAX_JOBS)]
     request = job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id="import")
-    command = convert_request(request, bench.now_ms, no_calendar, level=bench.machine.level)
+    command = convert_request(request, bench.now_ms, no_calendar)
     bench.start_measuring()
     for operation in (
         *(part.intern_profiles for part in interning_commands(profiles_of(command))),
@@ -108,7 +108,7 @@ def _send_to_used_keys(bench: Bench, *, is_leased: bool) -> int:
     count, replace = limits.BATCH_MAX_KEYS, job_pb2.IF_RUNNING_REPLACE
     jobs = [{"handler": "bench", "queue": QUEUE, "key": f"k{n}", "if_running": replace} for n in range(count)]
     request = job_pb2.BatchCreateJobsRequest(jobs=[{**job, "delay": {}} for job in jobs])
-    bench.do(convert_request(request, bench.now_ms, no_calendar, level=bench.machine.level).create_jobs)
+    bench.do(convert_request(request, bench.now_ms, no_calendar).create_jobs)
     bench.fire_until_idle()
     if is_leased:
         bench.lease(bench.open_session(), count)

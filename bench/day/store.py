@@ -34,7 +34,7 @@ _EXECUTIONS_PER_COMMIT = 40_000
 
 
 def _creates(bench: Bench, day: Day) -> Iterator[Command]:
-    rng, templates = np.random.default_rng(2), Templates(day.schedules, bench.now_ms, bench.machine.level)
+    rng, templates = np.random.default_rng(2), Templates(day.schedules, bench.now_ms)
     for numbers, is_midnight, first_ms in day.timings():
         schedules = np.where(is_midnight, 1 + rng.integers(len(ZONES), size=len(numbers)), 0)
         yield templates.command(draw(rng, numbers, schedules, np.where(is_midnight, 0, first_ms)))

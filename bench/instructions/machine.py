@@ -1,12 +1,13 @@
 """What all loads need from the state machine: its parts, and the check that its executions have succeeded."""
 
-import sys
 from unittest.mock import patch
 
 import numpy as np
 
 from bench.instructions.parts import Parts
+from raftsched.common import system
 from raftsched.model.transitions import ExecutionState
+from raftsched.state import merging
 from raftsched.state.commands.table import APPLY
 from raftsched.state.machine import Machine
 from raftsched.store.executions.table import ExecutionReader
@@ -24,12 +25,10 @@ def add_machine_parts(parts: Parts) -> None:
     """Adds parts for each command, for the rest of an entry, and for commits. Call it before a machine opens."""
     commands = {name: parts.wrap(_PART_OF_COMMAND.get(name, name), apply) for name, apply in APPLY.items()}
     parts.enter_context(patch.dict(APPLY, commands))
-    # Since 0.6.0, the leases of one entry are applied together, by a function that is not in the table.
-    if merging := sys.modules.get("raftsched.state.merging"):
-        parts.add("lease", merging, "apply_joined")
+    # The leases of one entry are applied together, by a function that is not in the table.
+    parts.add("lease", merging, "apply_joined")
     # After any read from the disk, even of a library, the store prefetches. A count must not depend on the page cache.
-    if system := sys.modules.get("raftsched.common.system"):
-        parts.enter_context(patch.object(system, "disk_read_bytes", lambda: 0))
+    parts.enter_context(patch.object(system, "disk_read_bytes", lambda: 0))
     parts.add("entry", Machine, "apply_entry")
     parts.add("commit", Machine, "commit")
 

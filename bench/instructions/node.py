@@ -24,7 +24,6 @@ from bench.instructions.parts import Parts
 from raftsched.api.calls.local_handlers import LocalHandlers
 from raftsched.api.executions.worker_service import WorkerService, worker_settings
 from raftsched.api.server import Api
-from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.node.config import NodeConfig
 from raftsched.node.core import Core, LoopCallbacks
 from raftsched.node.engine import Engine
@@ -96,14 +95,10 @@ class _Engine(Engine):
 class _Core(Core):
     """A core whose iterations are callbacks of the event loop. `_next` is the one that is scheduled."""
 
-    def __init__(self, config: NodeConfig, clock: _Clock, loop: _Loop, hub: WorkerHub) -> None:
+    def __init__(self, config: NodeConfig, clock: _Clock, loop: _Loop) -> None:
         transport = PeerTransport()
-        callbacks = SimpleNamespace(
-            lease_ended=hub.lease_ended, session_ended=hub.session_ended, health_changed=lambda: None
-        )
+        callbacks = SimpleNamespace(health_changed=lambda: None)
         super().__init__(config, cast("TcpPeers", transport), loop, cast("LoopCallbacks", callbacks))
-        # A core calls its own hub. That of 0.6.0 calls `callbacks` instead.
-        self.hub = hub
         self._next = loop.call_soon(self._run_once)
         environment = EngineEnvironment(
             clock=clock,
@@ -182,8 +177,8 @@ class Node:
 
     async def _start(self, directory: Path) -> None:
         config = NodeConfig(node_id=1, data_dir=directory, listen=_ADDRESS, peers={1: _ADDRESS}, verify_every_ms=0)
-        hub = WorkerHub(lambda relayed: self.core.relay_cancel(relayed))
-        self.core: _Core = _Core(config, self.clock, self._loop, hub)
+        self.core: _Core = _Core(config, self.clock, self._loop)
+        hub = self.core.hub
         api = Api(self.core, (), self.core.wall_ms, config.alerts, config.auth, hub=hub)
         api.guard.start()
         self._handlers = LocalHandlers(api.interceptor)

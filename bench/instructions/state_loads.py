@@ -95,9 +95,7 @@ def fill_services(store: Path, size: int) -> None:
             assert isinstance(opened, SessionOpened)
             handlers = [f"s{service}-h{number}" for number in range(HANDLERS)]
             commands = [Command(name_handlers={"session": opened.session, "handlers": handlers})]
-            # Releases before 0.6.0 do not know the slots of a worker.
-            if hasattr(opening, "set_slots"):
-                commands.append(Command(set_slots={"sessions": [{"session": opened.session, "slots": SLOTS}]}))
+            commands.append(Command(set_slots={"sessions": [{"session": opened.session, "slots": SLOTS}]}))
             _apply(machine, START_MS, commands)
         machine.commit()
 

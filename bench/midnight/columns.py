@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bench.midnight.load import FAILING_SHARE, HANDLERS, TENANTS, settings_of
-from raftsched.api.jobs import creation
+from bench.support.creates import convert_request
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.client import JobSpec
 from raftsched.client.messages.batches import Batcher
@@ -59,8 +59,8 @@ def draw(rng: np.random.Generator, numbers: Ints, schedules: Ints, starts_ms: In
 class Templates:
     """The converted parts of recurring jobs. Each of `schedules` has the arguments of a JobSpec."""
 
-    def __init__(self, schedules: Sequence[Mapping[str, Any]], now_ms: int, level: int) -> None:
-        self._now_ms, self._level = now_ms, level
+    def __init__(self, schedules: Sequence[Mapping[str, Any]], now_ms: int) -> None:
+        self._now_ms = now_ms
         self._schedules = [self._convert(0, 1, schedule).schedules[0] for schedule in schedules]
         self._teams = np.array([settings_of(0, one, 1, False)["labels"]["team"] for one in range(HANDLERS)], object)
         # By `handler * TENANTS + tenant`. A profile is converted when a job first needs it.
@@ -88,4 +88,4 @@ class Templates:
     def _convert(self, handler: int, tenant: int, schedule: Mapping[str, Any]) -> command_pb2.CreateJobs:
         batcher = Batcher("default")
         batcher.add(JobSpec(**schedule, **settings_of(0, handler, tenant, False)))
-        return creation.convert_request(batcher.batch, self._now_ms, no_calendar, level=self._level).create_jobs
+        return convert_request(batcher.batch, self._now_ms, no_calendar).create_jobs

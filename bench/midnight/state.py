@@ -23,9 +23,8 @@ from bench.midnight.stores import DUE_MS, filled_store
 from bench.support.dirty_pages import DirtyPages
 from bench.support.fill import flush_and_reload
 from bench.support.measure import read_process
-from raftsched.dispatch.earlier.reports import REPORTS
 from raftsched.dispatch.fire_loop import FIRE_LIMIT
-from raftsched.dispatch.worker_messages import ack_commands
+from raftsched.dispatch.worker_messages import ack_commands, fail_commands
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Fired, Leased, SessionOpened
 from raftsched.store import keys
@@ -97,7 +96,7 @@ def report(bench: Bench, leased: Leased, places: Sequence[int]) -> int:
             completed.results.append(payload[:16])
     for command, count in ack_commands(worker_pb2.Ack(leases=[completed])) if completed.execution_ids else ():
         bench.apply("ack", command, count)
-    for command, count in REPORTS[bench.machine.level].fail_commands(failed) if failed.failures else ():
+    for command, count in fail_commands(failed) if failed.failures else ():
         bench.apply("fail", command, count)
     return len(completed.execution_ids)
 

@@ -30,9 +30,9 @@ from bench.midnight.load import (
     Load,
     hourly,
 )
+from bench.support.creates import convert_request
 from bench.support.progress import Progress
 from raftsched import __version__
-from raftsched.api.jobs import creation
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.api.workflows.convert import create_workflow_command
 from raftsched.client import JobSpec
@@ -60,9 +60,9 @@ def _apply(bench: Bench, command: command_pb2.Command, jobs: int = 1) -> None:
 
 
 def create_jobs(bench: Bench, specs: Iterable[JobSpec]) -> None:
-    now_ms, level = bench.now_ms, bench.machine.level
+    now_ms = bench.now_ms
     for request in _requests(specs):
-        _apply(bench, creation.convert_request(request, now_ms, no_calendar, level=level), len(request.jobs))
+        _apply(bench, convert_request(request, now_ms, no_calendar), len(request.jobs))
 
 
 def register(bench: Bench, load: Load) -> None:
@@ -95,7 +95,7 @@ def register_columns(bench: Bench, load: Load) -> None:
     schedules = [
         hourly(due_time + timedelta(minutes=minutes, seconds=seconds), zone) for minutes, seconds, zone in times
     ]
-    templates = Templates(schedules, bench.now_ms, bench.machine.level)
+    templates = Templates(schedules, bench.now_ms)
 
     def commands() -> Iterator[command_pb2.Command]:
         for numbers, is_due in batches(rng, load.registered, load.due):

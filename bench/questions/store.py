@@ -19,9 +19,9 @@ from bench.midnight.columns import Templates, draw
 from bench.midnight.load import QUEUES, ZONES, Load
 from bench.midnight.state import report
 from bench.midnight.stores import DUE_MS, cached, create_jobs, filling
+from bench.support.creates import convert_request
 from bench.support.progress import Progress
 from raftsched import __version__
-from raftsched.api.jobs import creation
 from raftsched.api.named_schedules.commands import Portion, command_of
 from raftsched.api.named_schedules.edits import Changes
 from raftsched.api.schedules.recurrence import no_calendar
@@ -29,7 +29,7 @@ from raftsched.api.workflows.convert import create_workflow_command
 from raftsched.client import JobSpec, Worker
 from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.convert import node_message
-from raftsched.dispatch.earlier.reports import REPORTS
+from raftsched.dispatch.worker_messages import fail_commands
 from raftsched.internal.v1.command_pb2 import Command, ScheduleRequest
 from raftsched.model import levels
 from raftsched.state.results import JobsCreated, Leased, Rejected, SchedulesChanged, SessionOpened
@@ -106,9 +106,7 @@ def _create_unusual(bench: Bench, part: int) -> int:
     batcher = Batcher("default")
     for name, own in UNUSUAL.items():
         batcher.add(JobSpec(name=f"{name}-{part}", **_daily(), **own))
-    created = _apply(
-        bench, creation.convert_request(batcher.batch, bench.now_ms, no_calendar, level=bench.machine.level)
-    )
+    created = _apply(bench, convert_request(batcher.batch, bench.now_ms, no_calendar))
     assert isinstance(created, JobsCreated), created
     return created.job_ids[list(UNUSUAL).index("paused")]
 
@@ -117,7 +115,7 @@ def _create(bench: Bench, jobs: int) -> list[int]:
     """Returns the ids of the jobs that are to be paused."""
     to_pause = []
     rng, progress = np.random.default_rng(3), Progress("jobs created", jobs)
-    templates = Templates([*map(_daily, ZONES)], bench.now_ms, bench.machine.level)
+    templates = Templates([*map(_daily, ZONES)], bench.now_ms)
     for part in range(PARTS):
         for batch in _batches(jobs, part):
             columns = draw(rng, np.arange(batch.start, batch.stop), rng.integers(len(ZONES), size=len(batch)))
@@ -137,7 +135,7 @@ def _fail(bench: Bench, leased: Leased) -> None:
     failed, times = worker_pb2.Fail(), {"started_ms": bench.now_ms, "ended_ms": bench.now_ms}
     for execution in leased.executions:
         failed.failures.add(token=leased.token, execution_id=execution, error="disk full", permanent=True, **times)
-    for command, count in REPORTS[bench.machine.level].fail_commands(failed):
+    for command, count in fail_commands(failed):
         _apply(bench, command, count)
 
 

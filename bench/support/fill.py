@@ -13,9 +13,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from bench.apply_hot_path import raise_level
 from raftsched.inputs.settings import job_settings, profile_bytes
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.node import identity
 from raftsched.node.config import DEFAULT_CLUSTER_ID
 from raftsched.node.identity import Identity
@@ -69,9 +69,7 @@ class Registry:
         self.machine = Machine(Store(directory), node_id=NODE)
         self.now_ms = max(self.machine.now_ms, time.time_ns() // 1_000_000)
         self.jobs = self.machine.counters.jobs
-        # Raise the level (feature version) before adding jobs, while there is nothing to migrate.
-        for higher in range(self.machine.level + 1, levels.HIGHEST + 1):
-            self.apply(command_pb2.Command(set_level={"level": higher, "release": levels.RELEASE_OF_LEVEL[higher]}))
+        raise_level(self.machine)
 
     def apply(self, command: command_pb2.Command) -> Result:
         """Applies the command in a log entry of its own, and returns its result."""

@@ -84,7 +84,7 @@ def test_columns_create_the_same_jobs_as_requests(tmp_path: Path) -> None:
     assert jobs.fails.any()
     quick, slow = Bench(tmp_path / "quick", 1_000), Bench(tmp_path / "slow", 1_000)
     with closing(quick.machine), closing(slow.machine):
-        create_columns(quick, [Templates(schedules, START_MS, quick.machine.level).command(jobs)], len(numbers))
+        create_columns(quick, [Templates(schedules, START_MS).command(jobs)], len(numbers))
         rows = zip(*(column.tolist() for column in jobs), strict=True)
         create_jobs(slow, (JobSpec(**settings_of(*row[:4]), **schedules[row[4]]) for row in rows))
         slow.commit()
