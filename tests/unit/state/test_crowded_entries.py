@@ -15,7 +15,7 @@ import pytest
 from raftsched.api.apply.plans import PlanContext
 from raftsched.api.apply.resources import plan_all
 from raftsched.api.workflows.reads import list_workflows
-from raftsched.dispatch.earlier.reports import REPORTS
+from raftsched.dispatch.worker_messages import fail_commands
 from raftsched.internal.v1 import alerting_pb2
 from raftsched.internal.v1 import command_pb2 as commands
 from raftsched.model import alerts
@@ -81,7 +81,7 @@ def by_workers(node: Node, chance: random.Random) -> Iterator[Any]:
         report, permanent = worker_pb2.Fail(), chance.random() < 0.5
         for execution in leased:
             report.failures.add(token=token, execution_id=execution, error="no", permanent=permanent)
-        yield from (command for command, _ in REPORTS[node.machine.level].fail_commands(report))
+        yield from (command for command, _ in fail_commands(report))
         yield ack_command(token, leased)
 
 

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField, JobStateForbids
 from raftsched.model.limits import DAY_MS, SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.transitions import ExecutionState
@@ -34,14 +33,13 @@ LARGE = bytes(2 << 20)
 class NodeWithNewWorkers(Node):
     def open_session(self, *queues: str, ttl_ms: int = 10_000, worker: str = "w") -> int:
         session = super().open_session(*queues, ttl_ms=ttl_ms, worker=worker)
-        if self.machine.level >= levels.LARGE_VALUES:
-            self.do(command_pb2.NameHandlers(session=session, accepts_large_payloads=True))
+        self.do(command_pb2.NameHandlers(session=session, accepts_large_payloads=True))
         return session
 
 
 @pytest.fixture
-def node(tmp_path: Path, node_level: int) -> Iterator[Node]:
-    made = NodeWithNewWorkers(tmp_path / "node", level=node_level)
+def node(tmp_path: Path) -> Iterator[Node]:
+    made = NodeWithNewWorkers(tmp_path / "node")
     yield made
     made.machine.close()
 
@@ -167,12 +165,11 @@ def test_the_result_of_a_parent_that_returned_early_is_read_only_to_end_it(node:
     assert [get_result(node.machine.view(), parent.id)[0] for parent in parents] == [LARGE] * len(parents)
 
 
-@pytest.mark.parametrize(("node_level", "changed"), [(levels.LEVEL_4, 8), (levels.LEVEL_5, 5)])
-def test_a_slice_counts_the_same_bytes_on_every_replica(node: Node, changed: int, tmp_path: Path) -> None:
+def test_a_slice_counts_the_same_bytes_on_every_replica(node: Node, tmp_path: Path) -> None:
     dead = triggered_dead_letters(node, 8, bytes(SMALL_PAYLOAD_MAX_BYTES))
     node.machine.commit()
     node.reopen()
-    assert first_slice(node, bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS, dead) == changed
+    assert first_slice(node, bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS, dead) == 5
     with closing(replayed(node, tmp_path / "other").machine) as other:
         assert other.digest == node.machine.digest
 

@@ -1,4 +1,4 @@
-"""In any mix of the features of level 2, no node stops or diverges, no tick runs twice, and no work or row is stuck."""
+"""In any mix of features, no node stops or diverges, no tick runs twice, and no work or row is stuck."""
 
 from contextlib import closing
 from pathlib import Path

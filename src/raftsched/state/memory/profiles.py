@@ -73,8 +73,6 @@ class Profile:
     # Whether the Fire command may fire the jobs in batches, because they have no start deadline, no `max_runs`, and no
     # overlap policy that lists their unfinished executions.
     fires_in_batches: bool
-    # An opaque value that is equal for profiles whose jobs fire by the same rules.
-    firing: str
     priority: int
     # 0 if and only if the jobs have no concurrency key.
     concurrency_limit: int
@@ -123,11 +121,6 @@ _FIELD_NAMES = [field.name for field in fields(Profile)]
 _DERIVED = itemgetter(*_FIELD_NAMES[_FIELD_NAMES.index("source") : _FIELD_NAMES.index("_message")])
 
 
-@lru_cache(maxsize=1_024)
-def _firing(*settings: int) -> str:
-    return repr(settings)
-
-
 def decode_profile(profile_id: int, stored: profile_rows.StoredProfile, *, by_namespace: bool = False) -> Profile:
     """Raises ImpossibleState if the settings cannot be read.
 
@@ -163,7 +156,6 @@ def _derive_settings(serialized: bytes) -> tuple[Any, ...]:
     start_deadline_ms, is_around = message.start_deadline_ms, message.jitter_around
     tracks_unfinished = overlap in _TRACKING or (overlap == job_pb2.OVERLAP_POLICY_ALLOW and limit > 0)
     fires_in_batches = not tracks_unfinished and not start_deadline_ms and not (message.max_runs or message.counts_runs)
-    catch_up, window_ms, interval_ms = message.catch_up, message.catch_up_window_ms, message.catch_up_interval_ms
     rules = {
         "source": _source(message.namespace, message.queue, message.handler),
         "jitter_ms": jitter_ms,
@@ -177,14 +169,13 @@ def _derive_settings(serialized: bytes) -> tuple[Any, ...]:
         "depends": message.dependency_rule != 0,
         "has_key": message.has_key,
         "skips_overlap": overlap == job_pb2.OVERLAP_POLICY_SKIP,
-        "fires_latest_only": catch_up == job_pb2.CATCH_UP_POLICY_LATEST and not window_ms,
-        "catch_up_interval_ms": interval_ms,
+        "fires_latest_only": message.catch_up == job_pb2.CATCH_UP_POLICY_LATEST and not message.catch_up_window_ms,
+        "catch_up_interval_ms": message.catch_up_interval_ms,
         "overlap": overlap,
         "overlap_limit": limit or (OVERLAP_QUEUE_DEFAULT if overlap == job_pb2.OVERLAP_POLICY_QUEUE else 0),
         "tracks_unfinished": tracks_unfinished,
         "start_deadline_ms": start_deadline_ms,
         "fires_in_batches": fires_in_batches,
-        "firing": _firing(fires_in_batches, overlap, jitter_ms, is_around, catch_up, window_ms, interval_ms),
         "priority": message.priority,
         "concurrency_limit": message.concurrency_limit,
         "concurrency_rate": message.concurrency_rate,

@@ -1,11 +1,9 @@
 """An alert stays open as long as its cause persists, covers jobs that never get an execution, and names the step."""
 
-from pathlib import Path
-
 import pytest
 
 from raftsched.internal.v1 import alerting_pb2, command_pb2
-from raftsched.model import alerts, levels
+from raftsched.model import alerts
 from raftsched.model.alert_words import add_text
 from raftsched.model.limits import DAY_MS
 from raftsched.node.alerts import summary_watch
@@ -67,15 +65,6 @@ def test_an_alert_names_a_waiting_dead_letter_until_none_is_left(
         assert node.machine.alerts.open[1].execution_id in order[done:]
     discard(node, order[-1])
     assert alert_events(node) == ["+1", "-1"]
-
-
-def test_level_2_ends_an_alert_with_its_first_dead_letter(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=levels.LEVEL_2)
-    node.do(put_rule(ALERT_KIND_DEAD_LETTER))
-    make_dead_letters(node, node.open_session(ttl_ms=DAY_MS), 2)
-    discard(node, 1)
-    assert alert_events(node) == ["+1", "-1"]
-    node.machine.close()
 
 
 def test_dead_letters_are_found_beyond_the_reach_of_one_search(

@@ -1,12 +1,10 @@
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
-from raftsched.model.errors import JobFinished
 from raftsched.model.limits import HOUR_MS
+from raftsched.node.conversion.archive import sealed_module
 from raftsched.state.commands import cancelled_backlog
 from raftsched.state.queries import bulk_search
 from raftsched.state.results import JobCancelled
@@ -14,6 +12,7 @@ from raftsched.state.rules.executions import unfinished
 from raftsched.store import keys, rows
 from raftsched.v1 import bulk_pb2, job_pb2
 from tests.unit.state.support.machines import CANCELLED, LEASED, SUCCEEDED, Node, cancel_command, minutely
+from tests.unit.state.support.sealed import SealedNode
 
 
 @pytest.fixture(autouse=True)
@@ -80,38 +79,31 @@ def test_the_backlog_ends_despite_an_event_in_between(node: Node, event: str) ->
     assert is_over(node)
 
 
-def test_the_rise_to_level_4_ends_the_backlogs_of_earlier_cancels(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=levels.LEVEL_3)
-    try:
-        for _ in range(5):
-            node.want(JobCancelled, cancel_command(backlog(node, 6)))
-        run_timers(node)
+def test_the_backlogs_of_an_earlier_releases_cancels_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sealed_module("state.rules.executions.unfinished"), "MAX_EXECUTIONS", 2)
+    earlier = SealedNode(tmp_path, level=3)
+    for _ in range(5):
+        earlier.want(JobCancelled, cancel_command(backlog(earlier, 6)))
+    with earlier.converted() as node:
         assert node.machine.ready_by_queue["default"] == 20
-        node.do(command_pb2.SetLevel(level=levels.LEVEL_4, release=levels.RELEASE_OF_LEVEL[levels.LEVEL_4]))
         run_timers(node)
         assert {node.state_of(number) for number in range(1, 31)} == {CANCELLED}
         assert is_over(node)
-    finally:
-        node.machine.close()
 
 
-def test_a_completed_job_is_cancelled_if_its_waiting_runs_lie_behind_finished_ones(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=levels.LEVEL_3)
-    with closing(node.machine):
-        (job,) = node.create(every_ms=1_000, overlap=job_pb2.OVERLAP_POLICY_ALLOW, max_runs=3)
-        for _ in range(4):
-            node.fire()
-            node.advance(1_000)
-        token = node.lease(node.open_session(), 3).token
-        assert node.release(token, [1]) == node.ack(token, [2, 3]) == []
-        assert node.job(job).state == rows.JOB_COMPLETED
-        node.refused(JobFinished, cancel_command(job))
-        node.do(command_pb2.SetLevel(level=levels.LEVEL_4))
-        node.want(JobCancelled, cancel_command(job))
-        for _ in range(5):
-            node.tick()
-        assert [node.state_of(number) for number in (1, 2, 3)] == [CANCELLED, SUCCEEDED, SUCCEEDED]
-        assert is_over(node)
+def test_a_completed_job_is_cancelled_if_its_waiting_runs_lie_behind_finished_ones(node: Node) -> None:
+    (job,) = node.create(every_ms=1_000, overlap=job_pb2.OVERLAP_POLICY_ALLOW, max_runs=3)
+    for _ in range(4):
+        node.fire()
+        node.advance(1_000)
+    token = node.lease(node.open_session(), 3).token
+    assert node.release(token, [1]) == node.ack(token, [2, 3]) == []
+    assert node.job(job).state == rows.JOB_COMPLETED
+    node.want(JobCancelled, cancel_command(job))
+    for _ in range(5):
+        node.tick()
+    assert [node.state_of(number) for number in (1, 2, 3)] == [CANCELLED, SUCCEEDED, SUCCEEDED]
+    assert is_over(node)
 
 
 @pytest.mark.parametrize(("runs", "overlap_limit", "waiting"), [(3, 0, 1), (3, 10, 1), (2, 0, 0), (3, 10, 0)])

@@ -1,12 +1,8 @@
 """Start claims on a worker's stream, a session's own grace time, and a cancel by a report."""
 
-from contextlib import closing
-from pathlib import Path
-
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import AT_MOST_ONCE_GRACE_MAX_MS, HOUR_MS
 from raftsched.state.merging import divide
@@ -107,21 +103,15 @@ def test_a_job_that_starts_at_most_once_keeps_its_own_rules_in_such_a_session(no
     assert states(node, leased.executions) == ["DEAD_LETTER"]
 
 
-@pytest.mark.parametrize(("level", "state"), [(levels.LEVEL_5, "DEAD_LETTER"), (levels.LEVEL_6, "CANCELLED")])
-def test_a_report_cancels_and_a_session_has_a_grace_time_from_level_6_on(
-    tmp_path: Path, level: int, state: str
-) -> None:
-    node = Node(tmp_path, level=level)
-    with closing(node.machine):
-        session = node.open_session(run_grace_ms=HOUR_MS)
-        assert bool(node.machine.sessions[session].run_grace_ms) == (level == levels.LEVEL_6)
-        leased, fail = node.run(session, 2), command_pb2.Fail()
-        for execution, cancels in zip(leased.executions, (True, False), strict=True):
-            fail.failures.add(token=leased.token, execution=execution, permanent=True, cancels=cancels)
-        node.do(fail)
-        assert states(node, leased.executions) == [state, "DEAD_LETTER"]
-        node.check()
+def test_a_report_cancels_an_execution(node: Node) -> None:
+    leased, fail = node.run(node.open_session(), 2), command_pb2.Fail()
+    for execution, cancels in zip(leased.executions, (True, False), strict=True):
+        fail.failures.add(token=leased.token, execution=execution, permanent=True, cancels=cancels)
+    node.do(fail)
+    assert states(node, leased.executions) == ["CANCELLED", "DEAD_LETTER"]
 
-        node.do(command_pb2.SetLevel(level=levels.LEVEL_6, release="0.6.0"))
-        node.do(command_pb2.Renew(sessions=[{"session": session, "run_grace_ms": HOUR_MS}]))
-        assert node.machine.sessions[session].run_grace_ms == HOUR_MS
+
+def test_a_session_gets_its_grace_time_when_it_opens_or_from_a_heartbeat(node: Node) -> None:
+    sessions = node.open_session(run_grace_ms=HOUR_MS), node.open_session()
+    node.do(command_pb2.Renew(sessions=[{"session": sessions[1], "run_grace_ms": HOUR_MS}]))
+    assert [node.machine.sessions[one].run_grace_ms for one in sessions] == [HOUR_MS, HOUR_MS]

@@ -3,9 +3,9 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField, NameTaken
 from raftsched.model.jitter import job_jitter_ms
+from raftsched.state.memory.schedule_interning import ScheduleInterner
 from raftsched.state.results import JobsCreated, KeyConflict
 from raftsched.store import keys, rows
 from tests.unit.state.support.machines import ALL_SHARDS, MINUTE_MS, START_MS, Node, create_command, minutely, profile
@@ -222,15 +222,19 @@ def test_a_malformed_create_is_refused_whole(node: Node, command: command_pb2.Cr
     node.refused(InvalidField, command)
 
 
-def test_new_schedules_are_stored_together_as_they_are_one_by_one(tmp_path: Path) -> None:
+def test_new_schedules_are_stored_together_as_they_are_one_by_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     command, found = create_command(2, every_ms=MINUTE_MS), []
     for number, (count, first) in enumerate([(1, 1), (3, -5), (30, -1), (2, 60), (2, 60), (9, 1)]):
         schedule = command_pb2.Schedule(expression=f"* * * * * #{count}").SerializeToString()
         rules = command_pb2.TickRules(time_zone_database=f"202{number}a")
         command.schedules.add(schedule=schedule, ticks_ms=minutely(count, first), final=count in (3, 9), rules=rules)
         command.jobs.add(schedule=len(command.schedules))
-    for level in (levels.LEVEL_3, levels.LEVEL_4):
-        node = Node(tmp_path / str(level), level=level)
+    for path in ("together", "singly"):
+        if path == "singly":
+            monkeypatch.setattr(ScheduleInterner, "_add_new", lambda *_arguments: {})
+        node = Node(tmp_path / path)
         node.want(JobsCreated, command)
         ticks = node.machine._context.ticks
         tables = [node.table(name) for name in ("schedules", "schedule_ids", "ticks", "jobs", "awaiting_ticks")]

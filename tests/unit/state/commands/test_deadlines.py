@@ -68,16 +68,18 @@ def test_a_deferred_run_timeout_gets_no_second_grace_period(node: Node, monkeypa
     assert (node.state_of(1), node.machine.next_deadline_ms()) == (LEASED, node.now_ms + 123)
 
 
-@pytest.mark.parametrize(("node_level", "late_ms"), [(4, 0), (5, 3_000)])
+@pytest.mark.parametrize("late_ms", [0, 3_000])
 @pytest.mark.parametrize(("ttl_ms", "timeout_ms"), [(10_000, 0), (60_000, 10_000 - REPORT_GRACE_MS)])
 def test_a_node_that_is_behind_delays_expiry(node: Node, ttl_ms: int, timeout_ms: int, late_ms: int) -> None:
     node.run(node.open_session(ttl_ms=ttl_ms), run_timeout_ms=timeout_ms)
     assert node.machine.next_deadline_ms(late_ms) == node.now_ms + 10_000 + late_ms
     for by_ms in (10_000 + late_ms - 1, 1):
-        assert node.state_of(1) == LEASED
+        assert node.table("leases")
         node.advance(by_ms)
-        node.do(command_pb2.Tick(limit=10, grace_ms=3_000))
-    assert node.state_of(1) != LEASED
+        if timeout_ms:
+            node.confirm_running()
+        node.do(command_pb2.Tick(limit=10, grace_ms=late_ms))
+    assert not node.table("leases")
 
 
 def test_no_run_times_out_during_a_new_leaders_grace_period(node: Node) -> None:

@@ -2,20 +2,20 @@
 
 import random
 from collections.abc import Callable
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import IdempotencyConflict, InvalidField, KeyNotOwned, LeaseOver
 from raftsched.state.commands import dedup
 from raftsched.state.results import Done, KeyClaimed, KeysChanged, Rejected, Result
 from raftsched.store import keys
 from tests.unit.state.support.costs import PAGE_BYTES, count_calls, written_bytes
 from tests.unit.state.support.machines import START_MS, Node, replayed
+from tests.unit.state.support.sealed import SealedNode
 
 DAY_MS = limits.DAY_MS
 
@@ -266,14 +266,13 @@ def test_long_keys_with_the_same_beginning_are_different_keys(node: Node) -> Non
     assert claim(node, token, 2, key="k" * 50 + "2").claimed
 
 
-def test_keys_from_level_1_stay_valid_until_they_expire(tmp_path: Path) -> None:
-    node = Node(tmp_path / "old", level=1)
-    with closing(node.machine):
-        token = node.run(node.open_session(ttl_ms=3_600_000), 2).token
-        for key in ("open", "done"):
-            claim(node, token, key=key, keep_ms=1_000)
-        complete(node, token, "done", b"paid")
-        node.want(Done, command_pb2.SetLevel(level=2, release="0.2.0"))
+def test_hashed_keys_of_an_earlier_release_stay_valid_until_they_expire(tmp_path: Path) -> None:
+    earlier = SealedNode(tmp_path, level=1)
+    token = earlier.run(earlier.open_session(ttl_ms=3_600_000), 2).token
+    for key in ("open", "done"):
+        claim(earlier, token, key=key, keep_ms=1_000)
+    complete(earlier, token, "done", b"paid")
+    with earlier.converted() as node:
         assert claim(node, token, 2, key="done").result == b"paid"
         assert not claim(node, token, 2, key="open").claimed
         complete(node, token, "open")
@@ -352,16 +351,6 @@ def test_a_start_record_cannot_be_kept_for_replays(node: Node) -> None:
     assert node.refused(InvalidField, both).field == "records_start"
 
 
-def test_level_4_takes_a_start_record_for_a_plain_claim(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=levels.LEVEL_4)
-    with closing(node.machine):
-        token = node.run(node.open_session()).token
-        start = command_pb2.ClaimKey(key="k", execution=1, token=token, keep_ms=1_000, records_start=True)
-        assert node.want(KeyClaimed, start).claimed
-        assert node.want(KeysChanged, command_pb2.ChangeKeys(claims=[start, start])).results == 2 * [node.do(start)]
-        assert node.want(KeyClaimed, start).claimed
-
-
 def test_a_put_key_is_done_until_it_expires_and_a_later_put_replaces_it(node: Node) -> None:
     token = node.run(node.open_session()).token
     assert read(node) is None
@@ -411,12 +400,3 @@ def test_odd_puts_and_reads_are_refused(node: Node) -> None:
     for keep_ms in (0, limits.YEAR_MS + 1):
         assert node.refused(InvalidField, put_of("k", b"", keep_ms=keep_ms)).field == "put.keep"
     node.want(Done, put_of("orders/step/7", b""))
-
-
-def test_level_4_knows_neither_puts_nor_reads(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=levels.LEVEL_4)
-    with closing(node.machine):
-        put, asked = put_of("k", b""), read_of("k")
-        together = node.want(KeysChanged, command_pb2.ChangeKeys(completions=[put], claims=[asked])).results
-        for results in (together, node.batch(put, asked)):
-            assert [*map(comparable, results)] == [(KeyNotOwned.reason, ""), (InvalidField.reason, "keep")]

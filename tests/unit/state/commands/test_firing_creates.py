@@ -7,7 +7,6 @@ import pytest
 
 from raftsched.dispatch.fire_loop import let_create_fire
 from raftsched.internal.v1.command_pb2 import Command, CreateJobs, Fire
-from raftsched.model import levels
 from raftsched.state.commands import fire
 from tests.unit.state.support.job_keys import send_command
 from tests.unit.state.support.machines import ALL_SHARDS, START_MS, Node, create_command
@@ -93,10 +92,3 @@ def test_each_queue_with_a_worker_has_its_own_bound(node: Node, has_workers: boo
     for queue in "ab" * 10:
         node.do(firing(create_command(queue=queue), below=3))
     assert node.machine.total_ready == ready
-
-
-def test_the_previous_level_fires_nothing(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=levels.FIRING_CREATES - 1)
-    with closing(node.machine):
-        node.do(firing(create_command()))
-        assert not fired_jobs(node)

@@ -5,7 +5,6 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1.grants_pb2 import PutGrant, RevokeGrant, SetAccessMode, SignIn
-from raftsched.model import levels
 from raftsched.model.errors import GrantNotFound, InvalidField, NameTaken, PermissionDenied
 from raftsched.model.grants import OVERLAPPING_MAX, end_ms, token_hash
 from raftsched.model.limits import DAY_MS
@@ -15,9 +14,7 @@ from raftsched.v1.access_pb2 import (
     GRANT_KIND_PERSON,
     GRANT_KIND_TOKEN,
     ROLE_ADMIN,
-    ROLE_APPLICATION,
     ROLE_EDITOR,
-    ROLE_HOST,
     Grant,
 )
 from tests.snapshots import write_snapshot
@@ -118,13 +115,6 @@ def test_a_namespace_admin_does_not_end_the_overlap_of_a_token_that_it_could_not
     node.machine.close()
 
 
-def test_level_2_has_no_grants(tmp_path: Path) -> None:
-    node = Node(tmp_path / "state", level=levels.LEVEL_2)
-    node.do(put("api", "a"))
-    assert not node.machine.access.by_name
-    node.machine.close()
-
-
 def test_an_expired_grant_goes_after_a_month_or_when_its_place_is_needed(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -148,12 +138,7 @@ def test_an_expired_grant_goes_after_a_month_or_when_its_place_is_needed(
     assert set(node.machine.access.by_name) == {"c"}
 
 
-@pytest.mark.parametrize(
-    ("role", "level"),
-    [(ROLE_APPLICATION, levels.LEVEL_3), (ROLE_APPLICATION, levels.LEVEL_4), (ROLE_HOST, levels.LEVEL_5)],
-)
-def test_a_newer_role_needs_its_level(tmp_path: Path, role: int, level: int) -> None:
-    node, command = Node(tmp_path / "state", level=level), put("shop", "a")
-    command.grant.role = role
+def test_an_unknown_role_is_refused(node: Node) -> None:
+    command = put("shop", "a")
+    command.grant.role = 99
     node.refused(InvalidField, command)
-    node.machine.close()

@@ -1,12 +1,6 @@
 """A Celery worker's reports: a failure whose retry is another job, and a task that it returns unstarted."""
 
-from contextlib import closing
-from pathlib import Path
-
-import pytest
-
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.retry import RETURNED_CLASS
 from raftsched.state.queries.history_survey import HistorySurvey
 from raftsched.state.results import Leased
@@ -60,24 +54,13 @@ def test_a_requested_cancel_does_not_wait(node: Node) -> None:
     assert states(node, [1]) == ["CANCELLED"]
 
 
-def test_level_6_cancels_it_at_once(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=levels.LEVEL_6)
-    with closing(node.machine):
-        hand_over(node, node.run(node.open_session()))
-        assert states(node, [1]) == ["CANCELLED"]
-
-
-@pytest.mark.parametrize(("level", "next_leased"), [(levels.LEVEL_6, 2), (levels.LEVEL_7, 1)])
-def test_a_returned_task_keeps_its_place_while_no_node_fires(tmp_path: Path, level: int, next_leased: int) -> None:
-    node = Node(tmp_path, level=level)
-    with closing(node.machine):
-        leased = node.run(session := node.open_session(), fifo=True)
-        node.create(fifo=True)
-        node.fire()
-        returned = {"snooze": True, "retry_after_ms": 1, "error_classes": [RETURNED_CLASS]}
-        node.do(command_pb2.Fail(failures=[{"token": leased.token, "execution": 1, **returned}]))
-        assert node.lease(session).executions[0] == next_leased
-        node.check()
+def test_a_returned_task_keeps_its_place_while_no_node_fires(node: Node) -> None:
+    leased = node.run(session := node.open_session(), fifo=True)
+    node.create(fifo=True)
+    node.fire()
+    returned = {"snooze": True, "retry_after_ms": 1, "error_classes": [RETURNED_CLASS]}
+    node.do(command_pb2.Fail(failures=[{"token": leased.token, "execution": 1, **returned}]))
+    assert node.lease(session).executions[0] == 1
 
 
 def test_the_size_budget_counts_it_as_removable(node: Node) -> None:

@@ -1,4 +1,4 @@
-"""Interned rows have 4-byte ids. These wrap around, except below level 5, which refuses new rows instead."""
+"""Interned rows have 4-byte ids. These wrap around, and new rows are refused while too many are stored."""
 
 import random
 from pathlib import Path
@@ -6,27 +6,22 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField
-from raftsched.state.memory import interned_ids
-from raftsched.state.memory.catalog import MOST_INTERNED
+from raftsched.state.memory import catalog, interned_ids
 from raftsched.state.queries.jobs import get_job
 from raftsched.store import keys
 from tests.unit.state.support.backfills import create as backfill_command
 from tests.unit.state.support.backfills import earlier
 from tests.unit.state.support.machines import Node, create_command, minutely
+from tests.unit.state.support.sealed import SealedNode
 
-at_level_4 = pytest.mark.parametrize("node_level", [levels.LEVEL_4])
 
-
-@at_level_4
-def test_a_new_profile_is_refused_when_ids_run_out_but_existing_ones_work(node: Node) -> None:
-    """An unhandled overflow would permanently stop all nodes at the same entry.
-
-    At ten thousand jobs a second, each with its own concurrency key, the ids run out in five days.
-    """
+def test_a_new_profile_is_refused_when_ids_run_out_but_existing_ones_work(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An unhandled overflow would permanently stop all nodes at the same entry."""
     (job,) = node.create(concurrency_key="order-1", concurrency_limit=1)
-    node.machine.counters.profiles = MOST_INTERNED
+    monkeypatch.setattr(catalog, "MOST_INTERNED", 1)
     new = create_command(concurrency_key="order-2", concurrency_limit=1)
     assert node.refused(InvalidField, new).field == "profiles[0]"
     each = command_pb2.CreateEach(create=new, keys=bytes(32), fingerprints=bytes(16))
@@ -35,10 +30,11 @@ def test_a_new_profile_is_refused_when_ids_run_out_but_existing_ones_work(node: 
     node.check()
 
 
-@at_level_4
-def test_a_new_schedule_is_refused_when_ids_run_out_but_existing_ones_work(node: Node) -> None:
+def test_a_new_schedule_is_refused_when_ids_run_out_but_existing_ones_work(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     node.create(ticks_ms=minutely(3))
-    node.machine.counters.schedules = MOST_INTERNED
+    monkeypatch.setattr(catalog, "MOST_INTERNED", 1)
     assert (
         node.refused(InvalidField, create_command(ticks_ms=minutely(3), expression="0 * * * *")).field == "schedules[0]"
     )
@@ -46,10 +42,11 @@ def test_a_new_schedule_is_refused_when_ids_run_out_but_existing_ones_work(node:
     node.check()
 
 
-@at_level_4
-def test_a_backfill_that_needs_a_new_profile_is_refused_when_ids_run_out(node: Node) -> None:
+def test_a_backfill_that_needs_a_new_profile_is_refused_when_ids_run_out(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (job,) = node.create(ticks_ms=minutely(3))
-    node.machine.counters.profiles = MOST_INTERNED
+    monkeypatch.setattr(catalog, "MOST_INTERNED", 1)
     node.refused(InvalidField, backfill_command(node, job, earlier(3), priority=7))
     node.do(backfill_command(node, job, earlier(3)))
 
@@ -75,21 +72,20 @@ def test_ids_wrap_around_and_pass_a_long_run_of_used_ones(node: Node) -> None:
     node.check()
 
 
-@pytest.mark.parametrize("node_level", [levels.LEVEL_3])
-def test_a_profile_of_level_3_is_found_behind_a_reused_id(node: Node) -> None:
-    removed = node.create(tenant="removed")
-    node.create(tenant="kept")
-    node.do(command_pb2.SetLevel(level=levels.LEVEL_4))
-    node.do(command_pb2.SetLevel(level=levels.LEVEL_5))
-    delete_and_sweep(node, removed)
-    node.machine.counters.profiles = (1 << 32) - 2
-    node.create(tenant="new")
-    node.create(tenant="kept")
-    node.machine.commit()
-    node.reopen()
-    node.fire()
-    assert [keys.unpack_small_id(key) for key, _ in node.table("profiles")] == [1, 2]
-    assert len(node.lease(node.open_session()).executions) == 3
+def test_a_whole_profile_of_an_earlier_release_is_found_behind_a_reused_id(tmp_path: Path) -> None:
+    sealed = SealedNode(tmp_path, level=3)
+    removed = sealed.create(tenant="removed")
+    sealed.create(tenant="kept")
+    with sealed.converted() as node:
+        delete_and_sweep(node, removed)
+        node.machine.counters.profiles = (1 << 32) - 2
+        node.create(tenant="new")
+        node.create(tenant="kept")
+        node.machine.commit()
+        node.reopen()
+        node.fire()
+        assert [keys.unpack_small_id(key) for key, _ in node.table("profiles")] == [1, 2]
+        assert len(node.lease(node.open_session()).executions) == 3
 
 
 def test_late_ticks_do_not_reach_the_next_schedule_with_their_id(node: Node) -> None:

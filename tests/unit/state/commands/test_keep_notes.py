@@ -2,10 +2,9 @@
 
 import pytest
 
-from raftsched.dispatch.earlier.reports import REPORTS
 from raftsched.dispatch.worker_messages import lease_message, note_commands
 from raftsched.internal.v1.command_pb2 import CloseSession, DeleteJob, KeepNotes, RetryNow
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField, ProtocolViolation
 from raftsched.state.queries.executions import last_progress, output_of
 from raftsched.state.results import Acknowledged
@@ -91,9 +90,8 @@ def test_notes_are_bounded_and_removed_with_their_execution(node: Node, deletes:
     assert node.table("outputs") == node.table("progress") == []
 
 
-def test_a_node_cuts_texts_refuses_large_values_and_drops_notes_below_level_3(node: Node) -> None:
+def test_a_node_cuts_texts_and_refuses_large_values(node: Node) -> None:
     long = [Note(output="é" * 9_000 + "end", progress={"message": "m" * 600}) for _ in range(201)]
-    assert REPORTS[levels.LEVEL_2].note_commands(long, "ack.notes") == []
     commands = note_commands(long, "ack.notes")
     assert [count for _, count in commands] == [200, 1]
     node.want(Acknowledged, commands[1][0].keep_notes)

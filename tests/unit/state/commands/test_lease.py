@@ -1,11 +1,5 @@
-from contextlib import closing
-from pathlib import Path
-
-import pytest
-
 from raftsched.dispatch.stream_groups import LEASE_LIMIT
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.machine import TOKEN_POSITION_BITS
 from raftsched.state.results import Leased
 from tests.unit.state.support.machines import LEASED, START_MS, Node
@@ -32,13 +26,10 @@ def test_a_lease_takes_the_oldest_first_and_names_them_in_columns(node: Node) ->
     assert node.machine.ready_by_queue == {"default": 2}
 
 
-@pytest.mark.parametrize(("level", "size"), [(levels.LEVEL_3, 2_000), (levels.LEVEL_4, LEASE_LIMIT)])
-def test_the_largest_lease_depends_on_the_level(tmp_path: Path, level: int, size: int) -> None:
-    node = Node(tmp_path, level=level)
-    with closing(node.machine):
-        node.create(LEASE_LIMIT + 1)
-        node.fire(LEASE_LIMIT + 1)
-        assert len(node.lease(node.open_session(), LEASE_LIMIT + 1).executions) == size
+def test_a_lease_has_a_largest_size(node: Node) -> None:
+    node.create(LEASE_LIMIT + 1)
+    node.fire(LEASE_LIMIT + 1)
+    assert len(node.lease(node.open_session(), LEASE_LIMIT + 1).executions) == LEASE_LIMIT
 
 
 def test_every_token_is_larger_than_all_before(node: Node) -> None:

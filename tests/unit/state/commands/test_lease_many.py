@@ -9,7 +9,6 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.command_pb2 import LeaseMany, LeaseShare
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.state import machine
 from raftsched.state.commands import lease
@@ -357,10 +356,7 @@ def test_each_block_has_deadlines_for_its_own_run_timeouts(node: Node) -> None:
     assert [*map(node.state_of, range(1, 7))] == [FAILED, RUNNING, RUNNING, FAILED, RUNNING, RUNNING]
 
 
-@pytest.mark.parametrize(
-    ("node_level", "expected_ms"), [(levels.LEVEL_4, [50] * 4), (levels.LEVEL_5, [10, 10, 50, 30])]
-)
-def test_started_takes_the_time_of_each_block_from_level_5_on(node: Node, expected_ms: list[int]) -> None:
+def test_started_takes_the_time_of_each_block(node: Node) -> None:
     first, second = (node.run(node.open_session(), 2).token for _ in range(2))
     node.advance(100)
     command = command_pb2.Started(started_ms=START_MS + 50)
@@ -369,7 +365,7 @@ def test_started_takes_the_time_of_each_block_from_level_5_on(node: Node, expect
     command.blocks.add(token=second, executions=pack_ids([3]))
     assert list(node.want(Acknowledged, command).stale) == [99]
     found = [(row.status, row.started_ms - START_MS) for row in map(node.execution, range(1, 5))]
-    assert found == [(RUNNING, time_ms) for time_ms in expected_ms]
+    assert found == [(RUNNING, time_ms) for time_ms in (10, 10, 50, 30)]
 
 
 def test_a_bad_time_in_one_block_refuses_the_whole_started(node: Node) -> None:
@@ -380,7 +376,7 @@ def test_a_bad_time_in_one_block_refuses_the_whole_started(node: Node) -> None:
     assert node.refused(InvalidField, command).field == "blocks.started_ms"
 
 
-# --- replicas and levels ---
+# --- replicas ---
 
 
 def test_a_restarted_node_continues_like_a_replica_that_kept_running(node: Node) -> None:
@@ -392,9 +388,3 @@ def test_a_restarted_node_continues_like_a_replica_that_kept_running(node: Node)
     node.reopen()
     assert node.ack(first.token, first.executions[:1]) == []
     assert sizes(node.lease_many(shares)) == {0: 2, 1: 1}
-
-
-@pytest.mark.parametrize("node_level", [levels.LEVEL_4])
-def test_the_command_is_refused_below_level_5(node: Node) -> None:
-    ready(node, 2)
-    assert node.refused(InvalidField, LeaseMany(queues=[QUEUE], shares=new_shares(node, 1, 1))).field == "op"

@@ -1,6 +1,5 @@
-"""Tests the index of job names across the upgrade to level 2, with long names, and for the pages that it writes."""
+"""Tests the index of job names: with hashed names, with long names, and for the pages that it writes."""
 
-from contextlib import closing
 from pathlib import Path
 
 import psutil
@@ -12,6 +11,7 @@ from raftsched.state.results import Rejected
 from raftsched.store import keys
 from raftsched.store.jobs import names as job_names
 from tests.unit.state.support.machines import Node, create_command
+from tests.unit.state.support.sealed import SealedNode
 
 
 def current_job(node: Node, name: str) -> int | None:
@@ -19,12 +19,11 @@ def current_job(node: Node, name: str) -> int | None:
     return keys.unpack_id(packed_job) if packed_job else None
 
 
-def test_names_of_level_1_are_kept_taken_over_and_freed_at_level_2(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=1)
-    with closing(node.machine):
-        first, other = node.create(2, names=["a", "b"])
+def test_hashed_names_are_kept_taken_over_and_freed(tmp_path: Path) -> None:
+    earlier = SealedNode(tmp_path, level=1)
+    first, other = earlier.create(2, names=["a", "b"])
+    with earlier.converted() as node:
         assert node.table("sorted_names") == []
-        node.batch(command_pb2.SetLevel(level=2, release="0.2.0"))
         assert isinstance(node.want(Rejected, create_command(2, names=["c", "a"])).error, NameTaken)
         node.batch(command_pb2.CancelJob(job=first))
         (second,) = node.create(names=["a"])

@@ -1,13 +1,10 @@
 """RetryNow ends a backoff or a snooze, and changes nothing else."""
 
-from pathlib import Path
-
 import pytest
 
 from raftsched.dispatch.worker_messages import fail_commands
 from raftsched.internal.v1.command_pb2 import Fail, RetryNow, TriggerJob
-from raftsched.model import levels
-from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound, NoRetryWaiting
+from raftsched.model.errors import ExecutionNotFound, JobNotFound, NoRetryWaiting
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.results import Retried
 from raftsched.v1 import worker_pb2
@@ -81,10 +78,3 @@ def test_refusals_say_why_and_name_the_alternative(node: Node) -> None:
     node.refused(NoRetryWaiting, RetryNow(job=1))
     node.refused(ExecutionNotFound, RetryNow(execution=2))
     node.refused(JobNotFound, RetryNow(job=2))
-
-
-def test_level_2_lacks_the_command(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=levels.LEVEL_2)
-    node.fail(node.run(node.open_session(), 1, **SLOW).token, [1])
-    assert node.refused(InvalidField, RetryNow(execution=1)).field == "op"
-    node.machine.close()

@@ -321,10 +321,3 @@ def test_a_request_id_survives_a_rewind_and_a_command_from_before_it_is_refused(
     ((_, result),) = node.apply(command_pb2.Entry(now_ms=node.now_ms, commands=[late]).SerializeToString()).results
     assert isinstance(result, Rejected)
     assert isinstance(result.error, ClockUnsure)
-
-
-def test_level_1_never_rewinds_the_clock(tmp_path: Path) -> None:
-    node = Node(tmp_path / "state", level=1)
-    node.rewind(HOUR_MS)
-    assert (node.machine.now_ms, node.machine.rewind.epoch) == (START_MS, 0)
-    node.machine.close()

@@ -1,31 +1,27 @@
-"""The runs of a named schedule follow it to a new queue, and the schedules of level 7 get the rules of level 8."""
+"""The runs of a named schedule follow it to a new queue, and the schedules of earlier releases get today's rules."""
 
-from collections.abc import Callable, Iterator
-from contextlib import closing
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.commands.named_schedules import rerouting
 from raftsched.state.results import Replayed, SchedulesChanged
 from raftsched.state.rules.executions import unfinished
 from raftsched.store import keys
 from tests.unit.state.support.machines import SNOOZED, Node
 from tests.unit.state.support.named_schedules import change_command
+from tests.unit.state.support.sealed import SealedNode
 
 MINUTE_MS, DAY_MS = 60_000, 86_400_000
 MINUTELY = {"interval": {"every": {"seconds": 60}}}
 
 
 @pytest.fixture
-def earlier(tmp_path: Path) -> Iterator[Node]:
-    node = Node(tmp_path, level=levels.LEVEL_7)
-    with closing(node.machine):
-        yield node
-        node.check()
+def earlier(tmp_path: Path) -> SealedNode:
+    return SealedNode(tmp_path, level=7)
 
 
 def save(node: Node, name: str = "a", *, saved_by: int | None = None, **job: Any) -> None:
@@ -46,10 +42,6 @@ def fire_for(node: Node, minutes: int) -> None:
 
 def ready(node: Node) -> dict[str, int]:
     return {queue: count for queue, count in node.machine.ready_by_queue.items() if count}
-
-
-def raise_level(node: Node) -> None:
-    node.do(command_pb2.SetLevel(level=levels.LEVEL_8, release=levels.RELEASE_OF_LEVEL[levels.LEVEL_8]))
 
 
 def snooze(node: Node, token: int) -> None:
@@ -117,7 +109,9 @@ def test_a_backlog_beyond_one_search_follows_too(node: Node, monkeypatch: pytest
     assert ready(node) == {"new": 10}
 
 
-def test_the_rise_to_level_8_moves_the_stranded_runs(earlier: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_runs_that_an_earlier_release_has_stranded_move(
+    earlier: SealedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(rerouting, "SLICE_ROWS", 2)
     for name in "abcde":
         save(earlier, name, **MINUTELY)
@@ -126,40 +120,42 @@ def test_the_rise_to_level_8_moves_the_stranded_runs(earlier: Node, monkeypatch:
     for name in "abcde":
         save(earlier, name, queue="new", **MINUTELY)
     assert ready(earlier) == {"default": 5}
-    raise_level(earlier)
-    while earlier.machine.next_deadline_ms() == 0:
-        earlier.tick()
-    assert ready(earlier) == {"new": 5}
+    with earlier.converted() as node:
+        while node.machine.next_deadline_ms() == 0:
+            node.tick()
+        assert ready(node) == {"new": 5}
 
 
-def test_the_rise_to_level_8_passes_quickly_over_other_names(earlier: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_search_for_stranded_runs_passes_quickly_over_other_names(
+    earlier: SealedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(rerouting, "SLICE_ROWS", 2)
     save(earlier, **MINUTELY)
     fire_for(earlier, 1)
     earlier.open_session(ttl_ms=DAY_MS)
     save(earlier, queue="new", **MINUTELY)
     earlier.create(200, names=[f"a-{number}" for number in range(200)], due_ms=earlier.now_ms + DAY_MS)
-    raise_level(earlier)
-    for _ in range(7):
-        earlier.tick()
-    assert ready(earlier) == {"new": 1}
-    assert earlier.machine.next_deadline_ms() != 0
+    with earlier.converted() as node:
+        for _ in range(7):
+            node.tick()
+        assert ready(node) == {"new": 1}
+        assert node.machine.next_deadline_ms() != 0
 
 
-def test_a_course_that_level_7_has_finished_keeps_its_count(earlier: Node) -> None:
+def test_a_course_that_an_earlier_release_has_finished_keeps_its_count(earlier: SealedNode) -> None:
     course = {"overlap": "OVERLAP_POLICY_ALLOW", **MINUTELY}
-    for limit, total in ((1, 1), (2, 3)):
+    for limit in (1, 2):
         save(earlier, max_runs=limit, **course)
         fire_for(earlier, 4)
-        assert len(earlier.executions_of(1)) == total
-    raise_level(earlier)
-    for limit, total in ((2, 3), (3, 4)):
-        save(earlier, max_runs=limit, **course)
-        fire_for(earlier, 4)
-        assert len(earlier.executions_of(1)) == total
+    with earlier.converted() as node:
+        assert len(node.executions_of(1)) == 3
+        for limit, total in ((2, 3), (3, 4)):
+            save(node, max_runs=limit, **course)
+            fire_for(node, 4)
+            assert len(node.executions_of(1)) == total
 
 
-def test_a_date_that_level_7_has_run_and_forgotten_does_not_run_again(earlier: Node) -> None:
+def test_a_date_that_an_earlier_release_has_run_and_forgotten_does_not_run_again(earlier: SealedNode) -> None:
     save(earlier, run_at=date(first_ms := earlier.now_ms))
     earlier.fire()
     leased = earlier.lease(earlier.open_session())
@@ -167,12 +163,12 @@ def test_a_date_that_level_7_has_run_and_forgotten_does_not_run_again(earlier: N
     earlier.advance(400 * DAY_MS)
     assert earlier.reclaim_all(age_ms=DAY_MS)
     save(earlier, run_at=date(earlier.now_ms + 9 * DAY_MS))
-    raise_level(earlier)
-    earlier.advance(DAY_MS)
-    for time_ms, expected in ((first_ms, {}), (earlier.now_ms - MINUTE_MS, {"default": 1})):
-        save(earlier, run_at=date(time_ms))
-        earlier.fire()
-        assert ready(earlier) == expected
+    with earlier.converted() as node:
+        node.advance(DAY_MS)
+        for time_ms, expected in ((first_ms, {}), (node.now_ms - MINUTE_MS, {"default": 1})):
+            save(node, run_at=date(time_ms))
+            node.fire()
+            assert ready(node) == expected
 
 
 def test_a_removal_discards_a_dead_letter_behind_a_run_that_retention_has_removed(node: Node) -> None:

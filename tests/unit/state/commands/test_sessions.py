@@ -1,10 +1,6 @@
-from contextlib import closing
-from pathlib import Path
-
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import MAX_LOST_LEASES
 from raftsched.state.commands import acknowledge
@@ -20,18 +16,15 @@ def test_sessions_have_dense_ids_and_remember_their_worker(node: Node) -> None:
     assert (row.worker, row.queues, row.expiry_ms) == ("eins", ("a", "b"), START_MS + 10_000)
 
 
-@pytest.mark.parametrize(("level", "kept"), [(levels.LEVEL_6, ""), (levels.HIGHEST, "é" * 300)])
-def test_a_session_keeps_the_warning_of_its_newest_heartbeat(tmp_path: Path, level: int, kept: str) -> None:
+def test_a_session_keeps_the_warning_of_its_newest_heartbeat(node: Node) -> None:
     def after(sequence: int, warning: str) -> tuple[tuple[str, ...], str]:
         node.do(command_pb2.Renew(sessions=[{"session": session, "sequence": sequence, "warning": warning}]))
         node.drop_memory()
         return node.machine.sessions[session].queues, node.machine.sessions[session].warning
 
-    node = Node(tmp_path, level=level)
     session = node.open_session("a", "b")
-    assert after(2, "é" * 70_000) == after(1, "") == (("a", "b"), kept)
+    assert after(2, "é" * 70_000) == after(1, "") == (("a", "b"), "é" * 300)
     assert after(3, "") == (("a", "b"), "")
-    node.machine.close()
 
 
 def test_a_session_that_is_not_renewed_ends_and_its_executions_are_ready_again(node: Node) -> None:
@@ -52,16 +45,12 @@ def test_a_session_that_is_not_renewed_ends_and_its_executions_are_ready_again(n
     assert node.machine.next_deadline_ms() is None
 
 
-@pytest.mark.parametrize("level", [1, 2])
-def test_a_session_stays_flagged_as_draining_from_level_2_on(tmp_path: Path, level: int) -> None:
-    node = Node(tmp_path, level=level)
+def test_a_session_stays_flagged_as_draining(node: Node) -> None:
     session = node.open_session()
     node.do(command_pb2.Renew(sessions=[command_pb2.RenewSession(session=session, draining=True)]))
     node.renew(session)
     row = rows.SessionRow.unpack(node.machine.sessions[session].pack())
-    assert (row.open, row.draining) == (True, level == 2)
-    node.check()
-    node.machine.close()
+    assert (row.open, row.draining) == (True, True)
 
 
 def test_a_lost_lease_does_not_use_up_an_attempt(node: Node) -> None:
@@ -100,23 +89,17 @@ def test_closing_ends_a_session_at_once_and_only_once(node: Node) -> None:
     assert node.dump() == before
 
 
-@pytest.mark.parametrize(
-    ("level", "all_reported", "lost"),
-    [(levels.LEVEL_4, True, [0, 1, 0, 0]), (levels.LEVEL_4, False, [1, 1, 1, 1]), (levels.LEVEL_3, True, [1, 1, 1, 1])],
-)
+@pytest.mark.parametrize(("all_reported", "lost"), [(True, [0, 1, 0, 0]), (False, [1, 1, 1, 1])])
 def test_a_worker_that_has_reported_all_it_began_loses_no_lease_that_was_on_its_way(
-    tmp_path: Path, level: int, all_reported: bool, lost: list[int]
+    node: Node, all_reported: bool, lost: list[int]
 ) -> None:
-    node = Node(tmp_path, level=level)
-    with closing(node.machine):
-        session = node.open_session()
-        node.start(node.run(session, 3).token, [2])
-        node.run(session)
-        node.do(command_pb2.CloseSession(session=session, all_reported=all_reported))
-        assert [node.execution(number).lost_leases for number in range(1, 5)] == lost
-        assert (len(node.table("attempts")), node.table("leases"), dict(node.machine.sessions)) == (sum(lost), [], {})
-        assert list(node.lease(node.open_session()).attempts) == [1] * 4
-        node.check()
+    session = node.open_session()
+    node.start(node.run(session, 3).token, [2])
+    node.run(session)
+    node.do(command_pb2.CloseSession(session=session, all_reported=all_reported))
+    assert [node.execution(number).lost_leases for number in range(1, 5)] == lost
+    assert (len(node.table("attempts")), node.table("leases"), dict(node.machine.sessions)) == (sum(lost), [], {})
+    assert list(node.lease(node.open_session()).attempts) == [1] * 4
 
 
 def test_closing_releases_a_bounded_number_of_executions_and_the_others_lose_their_leases(

@@ -8,13 +8,13 @@ import pytest
 
 from raftsched.dispatch.worker_messages import lease_message
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.errors import InvalidField
 from raftsched.state.commands import retention
 from raftsched.state.results import Done, JobChanged, Leased, Reclaimed, Rejected
 from raftsched.store import id_columns
 from raftsched.v1 import job_pb2, limit_pb2
 from tests.unit.state.support import backfills
 from tests.unit.state.support.machines import MINUTE_MS, QUEUE, Node, minutely
+from tests.unit.state.support.sealed import SealedNode
 from tests.unit.state.support.updates import update
 
 INTERNED = ("profiles", "profile_ids", "schedules", "schedule_ids", "ticks", "interned")
@@ -100,17 +100,15 @@ def test_a_name_works_again_after_its_removal(node: Node) -> None:
     assert node.machine.counters.queues == 2
 
 
-def test_garbage_from_level_1_is_removed_at_level_2(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=1)
-    node.create(ticks_ms=minutely(3, first=10))
-    in_use = interned(node)
-    come_and_go(node, "old")
-    assert not node.machine.sweep_is_due()
-    node.refused(InvalidField, command_pb2.Sweep(limit=1_000))
-    node.want(Done, command_pb2.SetLevel(level=2, release="0.2.0"))
-    sweep(node)
-    assert interned(node) == in_use
-    node.machine.close()
+def test_the_garbage_of_a_release_without_sweeps_is_removed(tmp_path: Path) -> None:
+    earlier = SealedNode(tmp_path / "earlier", level=1)
+    earlier.create(ticks_ms=minutely(3, first=10))
+    come_and_go(earlier, "old")
+    with earlier.converted() as converted:
+        assert len(converted.table("profiles")) == 4
+        sweep(converted)
+        assert len(converted.table("profiles")) == len(converted.table("schedules")) == 1
+        assert not any(b"old" in key + value for key, value in converted.table("interned"))
 
 
 def test_creating_and_running_jobs_asks_for_no_sweep(node: Node) -> None:

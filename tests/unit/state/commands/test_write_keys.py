@@ -139,7 +139,7 @@ def test_generated_writes_agree_with_the_model(node: Node, tmp_path: Path, seed:
             node.reclaim(rng.choice([1, 3, 1_000]))
         else:
             node.machine.commit()
-            with node.machine.open_snapshot(passes=1) as image:
+            with node.machine.open_snapshot() as image:
                 image.write_to(tmp_path / "snapshot")
             node.machine.install_snapshot(tmp_path / "snapshot")
         stored = values(node, *"xyz")
@@ -189,7 +189,7 @@ def test_claims_and_earlier_puts_share_the_keys(node: Node) -> None:
     assert claim(node, token).claimed
     node.do(command(write("PUT", "k", value=b"put", is_final=True)))
     complete(node, token, result=b"completed")
-    complete(node, 0, b"level 5", {"keep_ms": DAY_MS, "once": {"key": "id", "fingerprint": bytes(16)}})
+    complete(node, 0, b"plain put", {"keep_ms": DAY_MS, "once": {"key": "id", "fingerprint": bytes(16)}})
     assert claim(node, token).result == b"put"
     node.do(command(write("DELETE", "k")))
     node.refused(KeyNotOwned, command_pb2.CompleteKey(namespace="default", key="k", token=token))

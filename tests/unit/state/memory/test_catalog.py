@@ -7,11 +7,10 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.memory import profile_cache
 from raftsched.state.memory.profile_columns import SETTINGS_COLUMNS
 from raftsched.state.queries.jobs import get_profile
-from raftsched.state.results import Done, JobChanged, JobsCreated
+from raftsched.state.results import JobChanged, JobsCreated
 from raftsched.store import arrays, keys
 from raftsched.store.content import content_hash
 from raftsched.store.jobs import profile_rows
@@ -19,6 +18,7 @@ from raftsched.v1 import worker_pb2
 from tests.soak import seeds
 from tests.unit.state.support.interned import check_interned
 from tests.unit.state.support.machines import Node, profile
+from tests.unit.state.support.sealed import SealedNode
 
 # The reference model: each job's profile.
 Model = dict[int, command_pb2.Profile]
@@ -63,12 +63,13 @@ def check_reads(node: Node, model: Model, rng: random.Random) -> None:
 def run(directory: Path, seed: int, restart_share: float) -> tuple[bytes, bytes]:
     """Creates and deletes jobs between the steps of sweeps. Returns the digest and the hash of the content."""
     rng, own_rng = random.Random(seed), random.Random(restart_share)
-    node, model = Node(directory, level=levels.LEVEL_3), {}
-    try:
-        for step in range(50):
-            if step == 8:
-                node.want(Done, command_pb2.SetLevel(level=levels.LEVEL_4, release="0.4.0"))
-            for job in rng.sample([*model], rng.choice([0, len(model) // 4, len(model) * (step > 20)])):
+    earlier, model = SealedNode(directory, level=3), {}
+    for _ in range(8):
+        model |= create(earlier, [any_profile(rng) for _ in range(rng.choice([1, 1, 12]))])
+    with earlier.converted() as node:
+        assert not any(profile_rows.is_narrow(row) for _, row in node.table("profiles"))
+        for step in range(42):
+            for job in rng.sample([*model], rng.choice([0, len(model) // 4, len(model) * (step > 12)])):
                 node.want(JobChanged, command_pb2.DeleteJob(job=job))
                 del model[job]
             node.do(command_pb2.Sweep(limit=rng.choice([10, 100, 400])))
@@ -86,8 +87,6 @@ def run(directory: Path, seed: int, restart_share: float) -> tuple[bytes, bytes]
             node.do(command_pb2.Sweep(limit=1_000))
         assert node.table("profiles") == node.table("profile_ids") == node.table("interned") == []
         return result
-    finally:
-        node.machine.close()
 
 
 @pytest.mark.suite("long")

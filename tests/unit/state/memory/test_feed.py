@@ -15,7 +15,8 @@ from raftsched.state.queries.feed import FeedFilter, read_batch
 from raftsched.store import id_columns, keys
 from raftsched.store.records import feed_rows
 from raftsched.v1 import event_pb2
-from tests.unit.state.support.machines import MINUTE_MS, Node, cancel_command, create_command, replayed
+from tests.unit.state.support.machines import MINUTE_MS, Node, cancel_command, replayed
+from tests.unit.state.support.sealed import SealedNode
 
 
 def batch_of(node: Node, after_index: int = 0, **wanted: Any) -> event_pb2.WatchEventsResponse:
@@ -86,23 +87,14 @@ def test_old_events_are_dropped_and_their_reader_gets_an_error(
     twin.machine.close()
 
 
-def test_the_feed_begins_with_level_2(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=1)
-    node.create()
-    assert not node.table("feed")
-    node.do(command_pb2.SetLevel(level=2, release="0.2.0"))
-    node.fire()
-    assert events(node, 2) == ["execution_pending"]
-    with pytest.raises(FeedPositionLost):
-        events(node, 0)
-    node.machine.close()
-
-
-def test_the_upgrade_to_level_3_keeps_the_changes_of_its_own_entry(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=2)
-    node.batch(create_command(), command_pb2.SetLevel(level=3), cancel_command(1))
-    assert events(node) == ["job_created", "job_skipped", "job_cancelled"]
-    node.machine.close()
+def test_a_feed_that_began_after_the_first_jobs_says_that_their_events_are_lost(tmp_path: Path) -> None:
+    earlier = SealedNode(tmp_path, level=1)
+    earlier.create()
+    with earlier.converted() as node:
+        node.fire()
+        assert events(node, 2) == ["execution_pending"]
+        with pytest.raises(FeedPositionLost):
+            events(node, 0)
 
 
 @given(st.lists(st.tuples(st.integers(1, 70_000), st.integers(1, 300)), max_size=5))

@@ -12,6 +12,7 @@ from raftsched.state.queries.executions import (
 )
 from raftsched.state.queries.search import executions as search
 from raftsched.store import keys, rows
+from raftsched.store.writer import Writer
 from raftsched.v1 import execution_pb2
 from raftsched.v1.execution_pb2 import ExecutionFilter
 from tests.unit.state.support.queries import Rows
@@ -137,7 +138,7 @@ def test_pages_of_dead_letters_continue_after_the_last_even_if_it_was_replayed(s
     first, position = dead_letters(state, "default", limit=2)
     assert (first, position) == (executions[:2], (100, executions[1]))
     namespace = state.add_name(keys.NAMESPACE, "default")
-    state.store.write.delete(keys.dead_letter(namespace, 100, executions[1]), db=state.store.tables.dead_letters)
+    Writer(state.store).delete(state.store.tables.dead_letters, keys.dead_letter(namespace, 100, executions[1]))
     state.store.commit()
     assert dead_letters(state, "default", after=position, limit=3) == (executions[2:], None)
 

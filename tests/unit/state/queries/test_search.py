@@ -12,11 +12,11 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.state.queries.search import executions, jobs, sieve
 from raftsched.store import id_columns, keys
 from raftsched.store.environment import View
-from raftsched.store.executions import index as execution_index
 from raftsched.v1.execution_pb2 import ExecutionFilter
 from raftsched.v1.job_pb2 import JOB_STATE_DEAD_LETTER, JOB_STATE_PAUSED, JobFilter
 from tests.sim.checks.searches import check_searches
 from tests.unit.state.support.machines import DEAD_LETTER, FAILED, LEASED, MINUTE_MS, RUNNING, START_MS, SUCCEEDED, Node
+from tests.unit.state.support.sealed import SealedNode
 from tests.unit.state.support.searches import all_pages, page_of
 
 HOUR_MS = 60 * MINUTE_MS
@@ -42,28 +42,23 @@ def mixed_minute(node: Node, session: int, rng: random.Random) -> None:
 
 @pytest.mark.suite("long")
 @pytest.mark.parametrize("filters", [2, pytest.param(5, marks=pytest.mark.soak)])
-def test_searches_are_right_while_old_executions_are_indexed_and_removed(tmp_path: Path, filters: int) -> None:
-    node, rng = Node(tmp_path, level=1), random.Random(1)
-    session = node.open_session(ttl_ms=HOUR_MS)
+def test_searches_are_right_while_old_executions_are_joined_by_new_ones_and_removed(
+    tmp_path: Path, filters: int
+) -> None:
+    earlier, rng = SealedNode(tmp_path, level=1), random.Random(1)
+    session = earlier.open_session(ttl_ms=HOUR_MS)
     for _ in range(7):
-        mixed_minute(node, session, rng)
-    assert node.table("execution_index") == []
-    check_searches(node.machine.view(), rng, 2 * filters)
-    node.do(command_pb2.SetLevel(level=2, release="0.2.0"))
-    steps = 0
-    while execution_index.unindexed_until(node.machine.view()):
-        assert node.machine.next_deadline_ms() == node.now_ms
-        mixed_minute(node, session, rng)
-        check_searches(node.machine.view(), rng, 3 * filters)
-        node.tick(limit=1)
-        node.machine.commit()
-        node.reopen()
-        steps += 1
-    assert steps == 3
-    check_searches(node.machine.view(), rng, 5 * filters)
-    assert node.reclaim_all(age_ms=3 * MINUTE_MS)
-    check_searches(node.machine.view(), rng, 5 * filters)
-    node.machine.close()
+        mixed_minute(earlier, session, rng)
+    with earlier.converted() as node:
+        check_searches(node.machine.view(), rng, 2 * filters)
+        for _ in range(3):
+            mixed_minute(node, session, rng)
+            check_searches(node.machine.view(), rng, 3 * filters)
+            node.machine.commit()
+            node.reopen()
+        check_searches(node.machine.view(), rng, 5 * filters)
+        assert node.reclaim_all(age_ms=3 * MINUTE_MS)
+        check_searches(node.machine.view(), rng, 5 * filters)
 
 
 def test_the_index_is_removed_with_the_last_execution(node: Node) -> None:

@@ -2,7 +2,7 @@
 
 import random
 from collections.abc import Iterator
-from contextlib import closing, nullcontext
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -24,6 +24,7 @@ from tests.soak import seeds
 from tests.unit.state.support.alerts import put_rule
 from tests.unit.state.support.graphs import graph_command
 from tests.unit.state.support.machines import MINUTE_MS, Node
+from tests.unit.state.support.sealed import SealedNode
 from tests.unit.state.support.searches import all_pages, page_of
 
 NAMES = {"namespace": ("default", "other"), "queue": ("a", "b"), "handler": ("h", "i", "j")}
@@ -70,7 +71,7 @@ def live(node: Node, rng: random.Random, minutes: int) -> None:
         node.advance(MINUTE_MS)
 
 
-@pytest.fixture(params=[levels.LEVEL_1, levels.LEVEL_3, levels.HIGHEST])
+@pytest.fixture(params=[1, 3, levels.LOWEST])
 def first_level(request: pytest.FixtureRequest) -> int:
     level: int = request.param
     return level
@@ -79,15 +80,12 @@ def first_level(request: pytest.FixtureRequest) -> int:
 @pytest.fixture(params=seeds(1, 10))
 def upgraded(tmp_path: Path, first_level: int, request: pytest.FixtureRequest) -> Iterator[Node]:
     """A node that began at `first_level`. The jobs of levels 1 to 3 that have not fired since are whole rows."""
-    node, rng = Node(tmp_path / "state", level=first_level), random.Random(request.param + first_level)
-    with closing(node.machine):
-        live(node, rng, 8)
-        for level in range(first_level + 1, levels.HIGHEST + 1):
-            node.do(command_pb2.SetLevel(level=level, release=levels.RELEASE_OF_LEVEL[level]))
-            node.tick()
+    earlier, rng = SealedNode(tmp_path / "state", first_level), random.Random(request.param + first_level)
+    live(earlier, rng, 8)
+    with earlier.converted() as node:
         live(node, rng, 8)
         has_whole_rows = any(stored[0] for _, stored in node.machine.view().cursor(node.store.tables.jobs))
-        assert has_whole_rows == (first_level < levels.LEVEL_4)
+        assert has_whole_rows == (first_level <= 3)
         yield node
 
 

@@ -15,7 +15,6 @@ CALLS = (
     "get",
     "get_many",
     "get_each",
-    "get_consecutive",
     "cursor",
     "put",
     "put_each",
