@@ -39,9 +39,9 @@ const (
 	Role_ROLE_ADMIN Role = 4
 	// May run executions, claim dedup keys and read results.
 	Role_ROLE_WORKER Role = 5
-	// May do what EDITOR and WORKER may. Needs cluster level 5. Since 0.5.0.
+	// May do what EDITOR and WORKER may.
 	Role_ROLE_APPLICATION Role = 6
-	// May only run executions and claim their starts, and reads nothing else. Needs cluster level 6. Since 0.6.0.
+	// May only run executions and claim their starts, and reads nothing else.
 	Role_ROLE_HOST Role = 7
 )
 
@@ -231,9 +231,9 @@ type Grant struct {
 	Streams uint32 `protobuf:"varint,9,opt,name=streams,proto3" json:"streams,omitempty"`
 	// Output only.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
-	// Output only, in ListGrants: expire_time has passed. Since 0.4.0.
+	// Output only, in ListGrants: expire_time has passed.
 	Expired bool `protobuf:"varint,11,opt,name=expired,proto3" json:"expired,omitempty"`
-	// Output only, in CreateGrant and ListGrants: a token that this grant has replaced is valid until then. Since 0.4.0.
+	// Output only, in CreateGrant and ListGrants: a token that this grant has replaced is valid until then.
 	OverlapEndTime *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=overlap_end_time,json=overlapEndTime,proto3" json:"overlap_end_time,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -365,14 +365,13 @@ type CreateGrantRequest struct {
 	RequestId *string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	// If the name is taken, the new grant takes the old one's place in one step, and the old token is revoked. To replace
 	// the caller's own token, set token_sha256 or overlap too: otherwise a lost response loses the only valid token.
-	// Needs cluster level 4. Since 0.4.0.
 	Replace bool `protobuf:"varint,5,opt,name=replace,proto3" json:"replace,omitempty"`
 	// With replace: the name's earlier tokens stay valid for at most this long, each with the role that it had. From 1
-	// second to 366 days. Needs cluster level 4. Since 0.4.0.
+	// second to 366 days.
 	Overlap *durationpb.Duration `protobuf:"bytes,6,opt,name=overlap,proto3" json:"overlap,omitempty"`
-	// Accepts a token_sha256 although that token has been revoked or replaced. Needs cluster level 4. Since 0.4.0.
-	// Unset differs from false in one case, for clients that change a grant by revoking it and creating it again: without
-	// replace, a name gets its token back with a changed grant during the 30 seconds after the revocation.
+	// Accepts a token_sha256 although that token has been revoked or replaced. Unset differs from false in one case, for
+	// clients that change a grant by revoking it and creating it again: without replace, a name gets its token back with
+	// a changed grant during the 30 seconds after the revocation.
 	Reinstate     *bool `protobuf:"varint,7,opt,name=reinstate,proto3,oneof" json:"reinstate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -809,7 +808,7 @@ type WhoAmIResponse struct {
 	// its arguments.
 	Calls []string `protobuf:"bytes,4,rep,name=calls,proto3" json:"calls,omitempty"`
 	Index uint64   `protobuf:"varint,5,opt,name=index,proto3" json:"index,omitempty"`
-	// The cluster's level, as this node knows it. Since 0.6.0.
+	// The cluster's level, as this node knows it.
 	Level         uint32 `protobuf:"varint,6,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -31,8 +31,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need
-// cluster level 3. Since 0.3.0.
+// Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN".
 type AccessServiceClient interface {
 	// Creates or replaces a grant, which gives a role to a token, a client certificate or a person.
 	CreateGrant(ctx context.Context, in *CreateGrantRequest, opts ...grpc.CallOption) (*CreateGrantResponse, error)
@@ -121,8 +120,7 @@ func (c *accessServiceClient) ListRefusals(ctx context.Context, in *ListRefusals
 // All implementations must embed UnimplementedAccessServiceServer
 // for forward compatibility.
 //
-// Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need
-// cluster level 3. Since 0.3.0.
+// Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN".
 type AccessServiceServer interface {
 	// Creates or replaces a grant, which gives a role to a token, a client certificate or a person.
 	CreateGrant(context.Context, *CreateGrantRequest) (*CreateGrantResponse, error)

@@ -55,7 +55,7 @@ const (
 	AlertKind_ALERT_KIND_NODE_DOWN AlertKind = 25
 	// A member runs a release that is too old.
 	AlertKind_ALERT_KIND_NODE_BEHIND AlertKind = 26
-	// A token or another grant expires soon, or has expired within the last day. From cluster level 4 on.
+	// A token or another grant expires soon, or has expired within the last day.
 	AlertKind_ALERT_KIND_GRANT_EXPIRING AlertKind = 40
 	// A node's clock is wrong, or the cluster's replicated clock was set back.
 	AlertKind_ALERT_KIND_CLOCK AlertKind = 27
@@ -63,16 +63,15 @@ const (
 	// delivering it would need a quorum.
 	AlertKind_ALERT_KIND_NO_QUORUM AlertKind = 28
 	// A node has refused a changed certificate, key, CA or cluster secret file, or uses TLS files that do not work.
-	// Since 0.4.0.
 	AlertKind_ALERT_KIND_CREDENTIAL_UNUSABLE AlertKind = 41
-	// A member's disk is forecast to be full soon. From cluster level 5 on.
+	// A member's disk is forecast to be full soon.
 	AlertKind_ALERT_KIND_DISK_FILLING AlertKind = 42
-	// The size budget is about to remove history, stays exceeded, or does not fit a disk. From cluster level 5 on.
+	// The size budget is about to remove history, stays exceeded, or does not fit a disk.
 	AlertKind_ALERT_KIND_SIZE_BUDGET AlertKind = 43
-	// A circuit breaker is open. From cluster level 6 on.
+	// A circuit breaker is open.
 	AlertKind_ALERT_KIND_CIRCUIT_OPEN AlertKind = 45
 	// A shell job's command has succeeded, but has written to standard error. Unlike other alarms, it is about a job, and
-	// belongs to that job's namespace. It lasts until a later run is clean. From cluster level 7 on.
+	// belongs to that job's namespace. It lasts until a later run is clean.
 	AlertKind_ALERT_KIND_STANDARD_ERROR AlertKind = 46
 )
 
@@ -161,7 +160,7 @@ func (AlertKind) EnumDescriptor() ([]byte, []int) {
 type AlertEnd int32
 
 const (
-	// The alert is open, its condition has cleared, or it was resolved before the cluster reached level 3.
+	// The alert is open, its condition has cleared, or the reason was not recorded.
 	AlertEnd_ALERT_END_UNSPECIFIED AlertEnd = 0
 	// The job has succeeded since, but its dead letters have been neither replayed nor discarded.
 	AlertEnd_ALERT_END_JOB_SUCCEEDED AlertEnd = 1
@@ -369,14 +368,14 @@ type Alert struct {
 	Failures uint32 `protobuf:"varint,17,opt,name=failures,proto3" json:"failures,omitempty"`
 	// The first part of the execution's latest error.
 	Error string `protobuf:"bytes,18,opt,name=error,proto3" json:"error,omitempty"`
-	// Set if the job is a step of a workflow, from cluster level 3 on. workflow_name is empty for an unnamed workflow.
+	// Set if the job is a step of a workflow. workflow_name is empty for an unnamed workflow.
 	WorkflowId   uint64   `protobuf:"varint,19,opt,name=workflow_id,json=workflowId,proto3" json:"workflow_id,omitempty"`
 	WorkflowName string   `protobuf:"bytes,20,opt,name=workflow_name,json=workflowName,proto3" json:"workflow_name,omitempty"`
 	StepName     string   `protobuf:"bytes,21,opt,name=step_name,json=stepName,proto3" json:"step_name,omitempty"`
 	End          AlertEnd `protobuf:"varint,22,opt,name=end,proto3,enum=raftsched.v1.AlertEnd" json:"end,omitempty"`
-	// For GRANT_EXPIRING: the grant's name. Since 0.4.0.
+	// For GRANT_EXPIRING: the grant's name.
 	Grant string `protobuf:"bytes,23,opt,name=grant,proto3" json:"grant,omitempty"`
-	// For CIRCUIT_OPEN: what the breaker covers, such as "handler mail.send". Since 0.6.0.
+	// For CIRCUIT_OPEN: what the breaker covers, such as "handler mail.send".
 	Circuit       string `protobuf:"bytes,24,opt,name=circuit,proto3" json:"circuit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -861,10 +861,10 @@ type ApplyRequest struct {
 	// Takes over resources that other applications own, instead of failing with OWNED_BY_OTHER.
 	TakeOver bool `protobuf:"varint,9,opt,name=take_over,json=takeOver,proto3" json:"take_over,omitempty"`
 	// Works like PauseJobRequest.request_id for each resource that the request changes: a repeated request does not
-	// change the resource, and reports UNCHANGED. From level 7 on, a repeat with an id that an SDK has generated
-	// leaves the other resources alone too.
+	// change the resource, and reports UNCHANGED. A repeat with an id that an SDK has generated leaves the other
+	// resources alone too.
 	RequestId *string `protobuf:"bytes,10,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
-	// Has level 6 remember `request_id` for the whole request too. A repeat may then return no results. Since 0.6.0.
+	// Has the cluster remember `request_id` for the whole request too. A repeat may then return no results.
 	RememberRequest bool `protobuf:"varint,11,opt,name=remember_request,json=rememberRequest,proto3" json:"remember_request,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache

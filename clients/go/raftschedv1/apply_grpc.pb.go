@@ -32,7 +32,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Creates or updates jobs, workflows, calendars and limits by name. Since 0.2.0.
+// Creates or updates jobs, workflows, calendars and limits by name.
 //
 // A request describes the whole resource: settings that it omits return to their defaults. A resource that already
 // matches the request is not changed. Any number of callers may send the same request concurrently, and one of them
@@ -53,10 +53,10 @@ type ApplyServiceClient interface {
 	// The changes are not atomic, so repeat a call that was interrupted.
 	Apply(ctx context.Context, in *ApplyRequest, opts ...grpc.CallOption) (*ApplyResponse, error)
 	// Declares the tasks of a worker's session, and brings the jobs of their schedules in line with the running workers;
-	// see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat. Since 0.5.0.
+	// see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat.
 	SyncSchedules(ctx context.Context, in *SyncSchedulesRequest, opts ...grpc.CallOption) (*SyncSchedulesResponse, error)
 	// Says why a worker could not register its schedules. GetHealth shows each of them until it is registered, or the
-	// worker's session ends. The call changes no job. Safe to repeat. Since 0.5.0.
+	// worker's session ends. The call changes no job. Safe to repeat.
 	ReportSchedules(ctx context.Context, in *ReportSchedulesRequest, opts ...grpc.CallOption) (*ReportSchedulesResponse, error)
 }
 
@@ -142,7 +142,7 @@ func (c *applyServiceClient) ReportSchedules(ctx context.Context, in *ReportSche
 // All implementations must embed UnimplementedApplyServiceServer
 // for forward compatibility.
 //
-// Creates or updates jobs, workflows, calendars and limits by name. Since 0.2.0.
+// Creates or updates jobs, workflows, calendars and limits by name.
 //
 // A request describes the whole resource: settings that it omits return to their defaults. A resource that already
 // matches the request is not changed. Any number of callers may send the same request concurrently, and one of them
@@ -163,10 +163,10 @@ type ApplyServiceServer interface {
 	// The changes are not atomic, so repeat a call that was interrupted.
 	Apply(context.Context, *ApplyRequest) (*ApplyResponse, error)
 	// Declares the tasks of a worker's session, and brings the jobs of their schedules in line with the running workers;
-	// see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat. Since 0.5.0.
+	// see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat.
 	SyncSchedules(context.Context, *SyncSchedulesRequest) (*SyncSchedulesResponse, error)
 	// Says why a worker could not register its schedules. GetHealth shows each of them until it is registered, or the
-	// worker's session ends. The call changes no job. Safe to repeat. Since 0.5.0.
+	// worker's session ends. The call changes no job. Safe to repeat.
 	ReportSchedules(context.Context, *ReportSchedulesRequest) (*ReportSchedulesResponse, error)
 	mustEmbedUnimplementedApplyServiceServer()
 }

@@ -34,7 +34,7 @@ const (
 	CallerProof_CALLER_PROOF_CERTIFICATE CallerProof = 2
 	// The name is the name of the caller's token.
 	CallerProof_CALLER_PROOF_TOKEN CallerProof = 3
-	// The name is a user name that a trusted proxy has sent. Since 0.3.0.
+	// The name is a user name that a trusted proxy has sent.
 	CallerProof_CALLER_PROOF_PROXY CallerProof = 4
 )
 
@@ -351,7 +351,6 @@ type AuditFilter struct {
 	Start *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=start,proto3" json:"start,omitempty"`
 	End   *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=end,proto3" json:"end,omitempty"`
 	// Omits what applications do in great numbers: the action "job.create", and all changes of named schedules.
-	// Since 2.0.0.
 	ExcludeCreates bool `protobuf:"varint,8,opt,name=exclude_creates,json=excludeCreates,proto3" json:"exclude_creates,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache

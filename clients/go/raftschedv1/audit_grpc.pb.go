@@ -26,8 +26,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// The audit trail has one record for each call that changed something, from cluster level 2 on. Refused calls, repeated
-// calls and the work of nodes and workers leave no record.
+// The audit trail has one record for each call that changed something. Refused calls, repeated calls and the work of
+// nodes and workers leave no record.
 type AuditServiceClient interface {
 	// Lists records, newest first. A page may be short or empty and still have a next_page_token.
 	ListAuditRecords(ctx context.Context, in *ListAuditRecordsRequest, opts ...grpc.CallOption) (*ListAuditRecordsResponse, error)
@@ -55,8 +55,8 @@ func (c *auditServiceClient) ListAuditRecords(ctx context.Context, in *ListAudit
 // All implementations must embed UnimplementedAuditServiceServer
 // for forward compatibility.
 //
-// The audit trail has one record for each call that changed something, from cluster level 2 on. Refused calls, repeated
-// calls and the work of nodes and workers leave no record.
+// The audit trail has one record for each call that changed something. Refused calls, repeated calls and the work of
+// nodes and workers leave no record.
 type AuditServiceServer interface {
 	// Lists records, newest first. A page may be short or empty and still have a next_page_token.
 	ListAuditRecords(context.Context, *ListAuditRecordsRequest) (*ListAuditRecordsResponse, error)

@@ -28,7 +28,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Broadcasts are best-effort messages to everyone who polls a topic. They pass neither the Raft log nor the store: each
-// node keeps them in memory for a minute at most. They need no quorum, but cluster level 5.
+// node keeps them in memory for a minute at most. They need no quorum.
 type BroadcastServiceClient interface {
 	// Publishes messages. It returns before other nodes have them.
 	PublishBroadcasts(ctx context.Context, in *PublishBroadcastsRequest, opts ...grpc.CallOption) (*PublishBroadcastsResponse, error)
@@ -69,7 +69,7 @@ func (c *broadcastServiceClient) ReceiveBroadcasts(ctx context.Context, in *Rece
 // for forward compatibility.
 //
 // Broadcasts are best-effort messages to everyone who polls a topic. They pass neither the Raft log nor the store: each
-// node keeps them in memory for a minute at most. They need no quorum, but cluster level 5.
+// node keeps them in memory for a minute at most. They need no quorum.
 type BroadcastServiceServer interface {
 	// Publishes messages. It returns before other nodes have them.
 	PublishBroadcasts(context.Context, *PublishBroadcastsRequest) (*PublishBroadcastsResponse, error)

@@ -152,9 +152,8 @@ type BulkAction struct {
 	// Output only.
 	Id   uint64   `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Kind BulkKind `protobuf:"varint,2,opt,name=kind,proto3,enum=raftsched.v1.BulkKind" json:"kind,omitempty"`
-	// Each item is matched against the filter when the action reaches it, not when the action starts.
-	// From cluster level 6 on, an action that has ended has "(hidden)" in place of each substring, argument value and job
-	// key, since those may be personal data.
+	// Each item is matched against the filter when the action reaches it, not when the action starts. An action that has
+	// ended has "(hidden)" in place of each substring, argument value and job key, since those may be personal data.
 	//
 	// Types that are valid to be assigned to Filter:
 	//
@@ -170,15 +169,13 @@ type BulkAction struct {
 	NewestId *uint64 `protobuf:"varint,7,opt,name=newest_id,json=newestId,proto3,oneof" json:"newest_id,omitempty"`
 	// The preview's count, for showing progress; 0 if unknown. It does not limit the action.
 	Expected uint64 `protobuf:"varint,8,opt,name=expected,proto3" json:"expected,omitempty"`
-	// The due jobs whose unfired runs are cancelled too. Only for CANCEL_EXECUTIONS; needs cluster level 3. Pass the
-	// preview's value together with newest_id. If only newest_id is set, these runs are cancelled only if the request
-	// goes to the node that served the preview. If neither field is set, the action selects the jobs that are due when it
-	// starts.
+	// The due jobs whose unfired runs are cancelled too. Only for CANCEL_EXECUTIONS. Pass the preview's value together
+	// with newest_id. If only newest_id is set, no such run is cancelled. If neither field is set, the action selects the
+	// jobs that are due when it starts.
 	DueJobs *DueJobs `protobuf:"bytes,9,opt,name=due_jobs,json=dueJobs,proto3" json:"due_jobs,omitempty"`
-	// Starts each new execution with the last progress of its dead letter. Only for REPLAY_DEAD_LETTERS; needs cluster
-	// level 4.
+	// Starts each new execution with the last progress of its dead letter. Only for REPLAY_DEAD_LETTERS.
 	KeepProgress bool `protobuf:"varint,18,opt,name=keep_progress,json=keepProgress,proto3" json:"keep_progress,omitempty"`
-	// See ReplayDeadLettersRequest.afresh. Only for REPLAY_DEAD_LETTERS; needs cluster level 5.
+	// See ReplayDeadLettersRequest.afresh. Only for REPLAY_DEAD_LETTERS.
 	Afresh bool `protobuf:"varint,19,opt,name=afresh,proto3" json:"afresh,omitempty"`
 	// This field and the following fields are output only.
 	State BulkState `protobuf:"varint,10,opt,name=state,proto3,enum=raftsched.v1.BulkState" json:"state,omitempty"`
@@ -588,7 +585,7 @@ type PreviewBulkActionResponse struct {
 	// before you ask for a confirmation. A page has the first 10, by length and then alphabetically. Add up the counts of
 	// equal texts from all pages, and keep the first 10 in that order.
 	Matches []*BulkMatch `protobuf:"bytes,7,rep,name=matches,proto3" json:"matches,omitempty"`
-	// Set on every page but the last, by nodes of 1.0.0 and later.
+	// Set on every page but the last.
 	Progress      *SearchProgress `protobuf:"bytes,8,opt,name=progress,proto3" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

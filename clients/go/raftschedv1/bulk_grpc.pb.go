@@ -31,8 +31,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // A bulk action applies one operation to every job or execution that matches a filter. The cluster processes the
-// matches in small steps, interleaved with its other work, and continues after a change of leader. Needs cluster level
-// 2.
+// matches in small steps, interleaved with its other work, and continues after a change of leader.
 type BulkServiceClient interface {
 	// Counts the items that the action would affect now. Changes nothing. Add up the counts of all pages.
 	PreviewBulkAction(ctx context.Context, in *PreviewBulkActionRequest, opts ...grpc.CallOption) (*PreviewBulkActionResponse, error)
@@ -109,8 +108,7 @@ func (c *bulkServiceClient) CancelBulkAction(ctx context.Context, in *CancelBulk
 // for forward compatibility.
 //
 // A bulk action applies one operation to every job or execution that matches a filter. The cluster processes the
-// matches in small steps, interleaved with its other work, and continues after a change of leader. Needs cluster level
-// 2.
+// matches in small steps, interleaved with its other work, and continues after a change of leader.
 type BulkServiceServer interface {
 	// Counts the items that the action would affect now. Changes nothing. Add up the counts of all pages.
 	PreviewBulkAction(context.Context, *PreviewBulkActionRequest) (*PreviewBulkActionResponse, error)

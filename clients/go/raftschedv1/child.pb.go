@@ -225,7 +225,7 @@ type SpawnChildrenRequest struct {
 	Jobs []*Job `protobuf:"bytes,6,rep,name=jobs,proto3" json:"jobs,omitempty"`
 	// True on the last page, which may be empty.
 	Last bool `protobuf:"varint,7,opt,name=last,proto3" json:"last,omitempty"`
-	// See JournalEntry.concurrent. Since 0.5.0.
+	// See JournalEntry.concurrent.
 	Concurrent    bool `protobuf:"varint,8,opt,name=concurrent,proto3" json:"concurrent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -397,10 +397,10 @@ type CheckWaitRequest struct {
 	// Counted from the first call for this wait. Up to 1 year; none when unset. Zero never suspends.
 	Timeout *durationpb.Duration `protobuf:"bytes,8,opt,name=timeout,proto3" json:"timeout,omitempty"`
 	// With `signal`: waits for whichever of these signals comes first. Up to 99 names, which are part of the wait's
-	// identity. Needs cluster level 5. Since 0.5.0.
+	// identity.
 	OtherSignals []string `protobuf:"bytes,9,rep,name=other_signals,json=otherSignals,proto3" json:"other_signals,omitempty"`
 	// Whether the handler is strict. Set it, even to false, exactly if the lease has a journal. Without it, a replay of
-	// the execution replays all its failed children. Since 0.5.0.
+	// the execution replays all its failed children.
 	Strict        *bool `protobuf:"varint,10,opt,name=strict,proto3,oneof" json:"strict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -515,7 +515,7 @@ type CheckWaitResponse struct {
 	Value    []byte         `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
 	Encoding ResultEncoding `protobuf:"varint,4,opt,name=encoding,proto3,enum=raftsched.v1.ResultEncoding" json:"encoding,omitempty"`
 	Index    uint64         `protobuf:"varint,5,opt,name=index,proto3" json:"index,omitempty"`
-	// The wait's entry, if the lease has a journal. Since 0.5.0.
+	// The wait's entry, if the lease has a journal.
 	Entry         *JournalEntry `protobuf:"bytes,6,opt,name=entry,proto3" json:"entry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -711,7 +711,7 @@ type ListChildrenRequest struct {
 	PageToken string       `protobuf:"bytes,6,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	Read      *ReadOptions `protobuf:"bytes,7,opt,name=read,proto3" json:"read,omitempty"`
 	// Returns a single page that summarizes `spawn`, and prefers its failed and unfinished children. The search for them
-	// is bounded, so it may miss some in a large spawn. Excludes failed_only and page_token. Since 0.5.0.
+	// is bounded, so it may miss some in a large spawn. Excludes failed_only and page_token.
 	Sample        bool `protobuf:"varint,8,opt,name=sample,proto3" json:"sample,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -891,12 +891,12 @@ type Child struct {
 	ErrorClass string `protobuf:"bytes,10,opt,name=error_class,json=errorClass,proto3" json:"error_class,omitempty"`
 	// The child's own children; unset if it has spawned none.
 	Children *ChildCounts `protobuf:"bytes,11,opt,name=children,proto3" json:"children,omitempty"`
-	// When the newest execution was created, and when it ended. Set only in a sample. Since 0.5.0.
+	// When the newest execution was created, and when it ended. Set only in a sample.
 	FireTime *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=fire_time,json=fireTime,proto3" json:"fire_time,omitempty"`
 	EndTime  *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
-	// For a dead letter: the parent has gone past this failure, so a replay of the parent leaves it. Since 0.5.0.
+	// For a dead letter: the parent has gone past this failure, so a replay of the parent leaves it.
 	Handled bool `protobuf:"varint,14,opt,name=handled,proto3" json:"handled,omitempty"`
-	// The newest execution's journal, if it has one. Set only in a sample. Since 0.5.0.
+	// The newest execution's journal, if it has one. Set only in a sample.
 	Journal       *JournalSummary `protobuf:"bytes,15,opt,name=journal,proto3" json:"journal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1048,7 +1048,7 @@ type SignalJobRequest struct {
 	// Up to 64 KiB.
 	Value    []byte         `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"`
 	Encoding ResultEncoding `protobuf:"varint,6,opt,name=encoding,proto3,enum=raftsched.v1.ResultEncoding" json:"encoding,omitempty"`
-	// Keeps a late copy of the call from signalling a later run, or the next job of that name. Since 0.7.0.
+	// Keeps a late copy of the call from signalling a later run, or the next job of that name.
 	RequestId     *string `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -33,9 +33,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Lets a running execution, the parent, start child jobs and wait for them or for a signal; see docs/children.md.
-// A call with a fencing token fails with FAILED_PRECONDITION once that lease has ended. All calls are safe to repeat,
-// and need cluster level 4. Since 0.4.0.
+// Lets a running execution, the parent, start child jobs and wait for them or for a signal; see docs/children.md. A
+// call with a fencing token fails with FAILED_PRECONDITION once that lease has ended. All calls are safe to repeat.
 type ChildServiceClient interface {
 	// Uploads a list of children in pages. No child exists before the last page has arrived, and then all of them will.
 	// The first complete upload for a key wins: every later call with that key gets the same spawn, whatever its jobs.
@@ -49,13 +48,12 @@ type ChildServiceClient interface {
 	// Stores a named value for a job, and ends its wait for that name. The job need not be waiting or running yet. A
 	// name is set once: the same value again changes nothing, and another value fails with ALREADY_EXISTS.
 	SignalJob(ctx context.Context, in *SignalJobRequest, opts ...grpc.CallOption) (*SignalJobResponse, error)
-	// Lists what an execution's handler has done, in order; see docs/journal-protocol.md. The list is empty below cluster
-	// level 5. Since 0.5.0.
+	// Lists what an execution's handler has done, in order; see docs/journal-protocol.md.
 	GetJournal(ctx context.Context, in *GetJournalRequest, opts ...grpc.CallOption) (*GetJournalResponse, error)
-	// Records what only the worker can know about a run. Needs cluster level 5. Since 0.5.0.
+	// Records what only the worker can know about a run.
 	AmendJournal(ctx context.Context, in *AmendJournalRequest, opts ...grpc.CallOption) (*AmendJournalResponse, error)
 	// Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
-	// where the journal rules that replay out. Since 1.0.0.
+	// where the journal rules that replay out.
 	PreviewReplay(ctx context.Context, in *PreviewReplayRequest, opts ...grpc.CallOption) (*PreviewReplayResponse, error)
 }
 
@@ -151,9 +149,8 @@ func (c *childServiceClient) PreviewReplay(ctx context.Context, in *PreviewRepla
 // All implementations must embed UnimplementedChildServiceServer
 // for forward compatibility.
 //
-// Lets a running execution, the parent, start child jobs and wait for them or for a signal; see docs/children.md.
-// A call with a fencing token fails with FAILED_PRECONDITION once that lease has ended. All calls are safe to repeat,
-// and need cluster level 4. Since 0.4.0.
+// Lets a running execution, the parent, start child jobs and wait for them or for a signal; see docs/children.md. A
+// call with a fencing token fails with FAILED_PRECONDITION once that lease has ended. All calls are safe to repeat.
 type ChildServiceServer interface {
 	// Uploads a list of children in pages. No child exists before the last page has arrived, and then all of them will.
 	// The first complete upload for a key wins: every later call with that key gets the same spawn, whatever its jobs.
@@ -167,13 +164,12 @@ type ChildServiceServer interface {
 	// Stores a named value for a job, and ends its wait for that name. The job need not be waiting or running yet. A
 	// name is set once: the same value again changes nothing, and another value fails with ALREADY_EXISTS.
 	SignalJob(context.Context, *SignalJobRequest) (*SignalJobResponse, error)
-	// Lists what an execution's handler has done, in order; see docs/journal-protocol.md. The list is empty below cluster
-	// level 5. Since 0.5.0.
+	// Lists what an execution's handler has done, in order; see docs/journal-protocol.md.
 	GetJournal(context.Context, *GetJournalRequest) (*GetJournalResponse, error)
-	// Records what only the worker can know about a run. Needs cluster level 5. Since 0.5.0.
+	// Records what only the worker can know about a run.
 	AmendJournal(context.Context, *AmendJournalRequest) (*AmendJournalResponse, error)
 	// Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
-	// where the journal rules that replay out. Since 1.0.0.
+	// where the journal rules that replay out.
 	PreviewReplay(context.Context, *PreviewReplayRequest) (*PreviewReplayResponse, error)
 	mustEmbedUnimplementedChildServiceServer()
 }

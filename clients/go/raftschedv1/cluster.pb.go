@@ -272,21 +272,21 @@ const (
 	HealthProblemKind_HEALTH_PROBLEM_KIND_NO_WORKER HealthProblemKind = 4
 	// Executions wait for a handler that no worker of their queue has.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_NO_HANDLER HealthProblemKind = 5
-	// A worker is proven broken: it keeps failing while other workers succeed. It gets only probes. Since 0.6.0.
+	// A worker is proven broken: it keeps failing while other workers succeed. It gets only probes.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_WORKER_EJECTED HealthProblemKind = 20
-	// A worker gets only probes, since its last attempts failed. The jobs may be at fault. Since 0.7.0.
+	// A worker gets only probes, since its last attempts failed. The jobs may be at fault.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_WORKER_PROBED HealthProblemKind = 21
-	// A handler is paced, because its attempts keep failing. Since 0.7.0.
+	// A handler is paced, because its attempts keep failing.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_HANDLER_PACED HealthProblemKind = 22
-	// A worker is silent, and the cluster waits for its runs that start at most once. Since 0.6.0.
+	// A worker is silent, and the cluster waits for its runs that start at most once.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_WORKER_ABSENT HealthProblemKind = 30
-	// A worker's heartbeats arrive, but its results do not. Since 0.7.0.
+	// A worker's heartbeats arrive, but its results do not.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_WORKER_STALLED HealthProblemKind = 31
-	// The network link between two voters is down or loses packets, though both are running. Since 0.7.0.
+	// The network link between two voters is down or loses packets, though both are running.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_LINK HealthProblemKind = 32
-	// A shell job's command has succeeded, but has written to standard error. Since 0.7.0.
+	// A shell job's command has succeeded, but has written to standard error.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_STANDARD_ERROR HealthProblemKind = 33
-	// A worker reports a fault of its own configuration, such as a bad line in an environment file. Since 0.7.0.
+	// A worker reports a fault of its own configuration, such as a bad line in an environment file.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_WORKER_WARNING HealthProblemKind = 34
 	// Jobs are being retried, or have a dead letter and no success since.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_FAILING HealthProblemKind = 6
@@ -294,13 +294,13 @@ const (
 	HealthProblemKind_HEALTH_PROBLEM_KIND_DEAD_LETTERS HealthProblemKind = 7
 	// A rule has open alerts.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_ALERT HealthProblemKind = 8
-	// A member cannot keep up with its workers, so more workers would not help. It is still SERVING. Since 0.5.0.
+	// A member cannot keep up with its workers, so more workers would not help. It is still SERVING.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_NODE_OVERLOADED HealthProblemKind = 9
-	// A member's disk will soon be full, if the state keeps growing as it does. Since 0.5.0.
+	// A member's disk will soon be full, if the state keeps growing as it does.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_DISK_FILLING HealthProblemKind = 12
-	// The size budget is about to remove history, stays exceeded, or does not fit a disk. Since 0.5.0.
+	// The size budget is about to remove history, stays exceeded, or does not fit a disk.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_SIZE_BUDGET HealthProblemKind = 13
-	// A running worker has a task whose schedule it could not register. Since 0.5.0.
+	// A running worker has a task whose schedule it could not register.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_UNREGISTERED_SCHEDULE HealthProblemKind = 14
 )
 
@@ -464,9 +464,9 @@ const (
 	// The node is new or has lost its log, and still lacks committed changes. It is catching up from the other nodes, and
 	// does not add to the cluster's fault tolerance until it has done so.
 	NodeHealth_NODE_HEALTH_JOINING NodeHealth = 6
-	// The node has not caught up with the leader yet, or lags by more than 3 s. Since 0.3.0.
+	// The node has not caught up with the leader yet, or lags by more than 3 s.
 	NodeHealth_NODE_HEALTH_BEHIND NodeHealth = 7
-	// The node's disk or its core thread has hung for more than 3 s. The node refuses calls. Since 0.3.0.
+	// The node's disk or its core thread has hung for more than 3 s. The node refuses calls.
 	NodeHealth_NODE_HEALTH_STALLED NodeHealth = 8
 )
 
@@ -719,8 +719,7 @@ type GetStatusResponse struct {
 	Alarms []*Alarm `protobuf:"bytes,22,rep,name=alarms,proto3" json:"alarms,omitempty"`
 	Kept   *Kept    `protobuf:"bytes,23,opt,name=kept,proto3" json:"kept,omitempty"`
 	// The cluster level in this node's state. The level is a replicated number that selects behaviour and stored formats,
-	// so that nodes of two releases agree during an upgrade. Release 0.1.0 leaves this field and highest_level unset;
-	// both are 1 there.
+	// so that nodes of two releases agree during an upgrade.
 	Level uint32 `protobuf:"varint,24,opt,name=level,proto3" json:"level,omitempty"`
 	// The highest level that this node's release supports.
 	HighestLevel uint32 `protobuf:"varint,25,opt,name=highest_level,json=highestLevel,proto3" json:"highest_level,omitempty"`
@@ -735,9 +734,9 @@ type GetStatusResponse struct {
 	ClockSetBackTime *timestamppb.Timestamp `protobuf:"bytes,31,opt,name=clock_set_back_time,json=clockSetBackTime,proto3" json:"clock_set_back_time,omitempty"`
 	ClockSetBackBy   *durationpb.Duration   `protobuf:"bytes,32,opt,name=clock_set_back_by,json=clockSetBackBy,proto3" json:"clock_set_back_by,omitempty"`
 	// The members that must contact this node before it may count towards a quorum, or be elected. A node waits in this
-	// way only if it, or a node whose vote it needs, has started with a new disk. Since 0.3.0.
+	// way only if it, or a node whose vote it needs, has started with a new disk.
 	WaitsFor []uint32 `protobuf:"varint,33,rep,packed,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
-	// Unset if roles are enforced and the caller is not an admin of all namespaces. Since 0.4.0.
+	// Unset if roles are enforced and the caller is not an admin of all namespaces.
 	Protection    *Protection `protobuf:"bytes,34,opt,name=protection,proto3" json:"protection,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1078,7 +1077,7 @@ func (x *Protection) GetGaps() []*ProtectionGap {
 	return nil
 }
 
-// All ports are unset if the member is not connected to the responding node, or runs a release before 0.4.0.
+// All ports are unset if the member is not connected to the responding node.
 type NodePorts struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Node   uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -1359,7 +1358,7 @@ type GetHealthResponse struct {
 	// rest.
 	Problems []*HealthProblem `protobuf:"bytes,3,rep,name=problems,proto3" json:"problems,omitempty"`
 	Index    uint64           `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
-	// Unset if the node is not SERVING. Since 0.5.0.
+	// Unset if the node is not SERVING.
 	Storage       *Storage `protobuf:"bytes,5,opt,name=storage,proto3" json:"storage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1653,10 +1652,10 @@ type HealthProblem struct {
 	Channel      string `protobuf:"bytes,16,opt,name=channel,proto3" json:"channel,omitempty"`
 	// A one-line summary of the latest error.
 	Error string `protobuf:"bytes,17,opt,name=error,proto3" json:"error,omitempty"`
-	// The name of a broken or absent worker. Since 0.6.0.
+	// The name of a broken or absent worker.
 	Worker string `protobuf:"bytes,18,opt,name=worker,proto3" json:"worker,omitempty"`
 	// The id of the FailureGroup of execution_id, if that has failed. If job_id is the retry of a Celery task, there is
-	// no execution_id, and this is the group of the run before it. Since 0.6.0.
+	// no execution_id, and this is the group of the run before it.
 	FailureGroup  string `protobuf:"bytes,19,opt,name=failure_group,json=failureGroup,proto3" json:"failure_group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1968,7 +1967,7 @@ type Node struct {
 	// The member's release; empty while the member is not connected to the responding node.
 	Version string `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
 	// The URL of the member's REST API and dashboard, as last reported to the responding node. Empty if the member has no
-	// HTTP port. At cluster level 1, a node knows only its own URL.
+	// HTTP port.
 	HttpUrl       string `protobuf:"bytes,7,opt,name=http_url,json=httpUrl,proto3" json:"http_url,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2121,17 +2120,17 @@ type Worker struct {
 	Queues     []string               `protobuf:"bytes,3,rep,name=queues,proto3" json:"queues,omitempty"`
 	Leased     uint64                 `protobuf:"varint,4,opt,name=leased,proto3" json:"leased,omitempty"`
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
-	// The worker's handlers, sorted by name. Empty if the worker declares none, at cluster level 1, and once the response
-	// contains 2 MiB of handler names.
+	// The worker's handlers, sorted by name. Empty if the worker declares none, and once the response contains 2 MiB of
+	// handler names.
 	Handlers []string `protobuf:"bytes,6,rep,name=handlers,proto3" json:"handlers,omitempty"`
-	// True if the worker is shutting down and is finishing its running handlers. Always false at cluster level 1.
+	// True if the worker is shutting down and is finishing its running handlers.
 	Draining bool `protobuf:"varint,7,opt,name=draining,proto3" json:"draining,omitempty"`
-	// The handlers of which the worker gets only probes, because its last attempts of them failed. The worker need not
-	// be at fault. Sorted by name. Since 0.6.0.
+	// The handlers of which the worker gets only probes, because its last attempts of them failed. The worker need not be
+	// at fault. Sorted by name.
 	EjectedHandlers []string `protobuf:"bytes,8,rep,name=ejected_handlers,json=ejectedHandlers,proto3" json:"ejected_handlers,omitempty"`
 	// Set while the worker is absent: its heartbeats have stopped, and its session stays open only for runs that start at
 	// most once. This is the time of its last heartbeat, and `expire_time` is when the first of them becomes a dead
-	// letter. Since 0.6.0.
+	// letter.
 	AbsentSince   *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=absent_since,json=absentSince,proto3" json:"absent_since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2522,7 +2521,7 @@ func (x *BackupRequest) GetWithoutQuorum() bool {
 type BackupResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Data  []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
-	// Set in the first message only. Since 0.4.0.
+	// Set in the first message only.
 	Contents      *BackupContents `protobuf:"bytes,2,opt,name=contents,proto3" json:"contents,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2640,8 +2639,7 @@ type AddNodeRequest struct {
 	Id uint32 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The "host:port" at which all other nodes and the clients reach the node.
 	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	// Repeating the request with this id changes nothing, even if the change has been undone since. The id is ignored at
-	// cluster level 1.
+	// Repeating the request with this id changes nothing, even if the change has been undone since.
 	RequestId     *string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

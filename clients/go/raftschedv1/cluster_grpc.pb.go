@@ -36,7 +36,7 @@ type ClusterServiceClient interface {
 	// Returns this node's view of the cluster. The call is not forwarded to the leader.
 	GetStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (*GetStatusResponse, error)
 	// Checks the health of the nodes and the jobs, and lists each problem with a suggested next step. It needs no alert
-	// rule. Since 0.3.0.
+	// rule.
 	GetHealth(ctx context.Context, in *GetHealthRequest, opts ...grpc.CallOption) (*GetHealthResponse, error)
 	// Makes every node check its whole state and log for corruption, while it continues to serve. Returns once this node
 	// has begun.
@@ -159,7 +159,7 @@ type ClusterServiceServer interface {
 	// Returns this node's view of the cluster. The call is not forwarded to the leader.
 	GetStatus(context.Context, *GetStatusRequest) (*GetStatusResponse, error)
 	// Checks the health of the nodes and the jobs, and lists each problem with a suggested next step. It needs no alert
-	// rule. Since 0.3.0.
+	// rule.
 	GetHealth(context.Context, *GetHealthRequest) (*GetHealthResponse, error)
 	// Makes every node check its whole state and log for corruption, while it continues to serve. Returns once this node
 	// has begun.

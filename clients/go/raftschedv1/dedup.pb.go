@@ -111,21 +111,20 @@ type ClaimRequest struct {
 	Keep        *durationpb.Duration `protobuf:"bytes,4,opt,name=keep,proto3" json:"keep,omitempty"`
 	ExecutionId uint64               `protobuf:"varint,5,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	// Keeps the key beyond `keep` while the execution or its replay is unfinished, or is a dead letter that can be
-	// replayed. Needs cluster level 4.
-	// From level 5 on, such a key of the form "IDEMPOTENCY_KEY/step/NAME" is a step in the execution's journal.
+	// replayed. Such a key of the form "IDEMPOTENCY_KEY/step/NAME" is a step in the execution's journal.
 	KeepWhileUnfinished bool `protobuf:"varint,6,opt,name=keep_while_unfinished,json=keepWhileUnfinished,proto3" json:"keep_while_unfinished,omitempty"`
-	// Only for a step, under a lease that has a journal. Since 0.5.0.
+	// Only for a step, under a lease that has a journal.
 	Step *StepCall `protobuf:"bytes,7,opt,name=step,proto3" json:"step,omitempty"`
 	// Records that work has started: a successful claim also completes the key, without a result. A repeated claim finds
 	// the key completed, and `owner_token` says under which lease. The key is kept beyond `keep` until the execution has
-	// ended, as it has when it is a dead letter. Excludes keep_while_unfinished, and needs cluster level 5. Since 0.5.0.
+	// ended, as it has when it is a dead letter. Excludes keep_while_unfinished.
 	RecordsStart bool `protobuf:"varint,8,opt,name=records_start,json=recordsStart,proto3" json:"records_start,omitempty"`
 	// Only reads the key, linearizably and without a lease: `completed` says whether it is completed and unexpired. Set
-	// no other field but `namespace` and `key`. The keys of steps are refused. Needs cluster level 5. Since 0.5.0.
+	// no other field but `namespace` and `key`. The keys of steps are refused.
 	ReadOnly bool `protobuf:"varint,9,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	// Claims the start of the attempt itself, which a worker must do before it calls the handler of a job with
 	// `at_most_once`. The execution is RUNNING afterwards, and `claimed` is true, also if the claim is repeated. Set no
-	// other field but `namespace`, `execution_id` and `token`. Needs cluster level 6. Since 0.6.0.
+	// other field but `namespace`, `execution_id` and `token`.
 	StartsAttempt bool `protobuf:"varint,10,opt,name=starts_attempt,json=startsAttempt,proto3" json:"starts_attempt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -322,13 +321,13 @@ type CompleteRequest struct {
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Key       string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	Token     uint64                 `protobuf:"fixed64,3,opt,name=token,proto3" json:"token,omitempty"`
-	// Up to 64 KiB. From cluster level 8 on, up to 1 MiB if `step` is set.
+	// Up to 64 KiB, or 1 MiB if `step` is set.
 	Result []byte `protobuf:"bytes,4,opt,name=result,proto3" json:"result,omitempty"`
-	// Set exactly if the claim has set it. Since 0.5.0.
+	// Set exactly if the claim has set it.
 	Step *StepCall `protobuf:"bytes,5,opt,name=step,proto3" json:"step,omitempty"`
 	// Stores the key as completed without a claim, and replaces what was there. If an attempt has claimed the key, its
 	// completion succeeds and changes nothing. Excludes `token` and `step`. The keys of steps and of recorded starts are
-	// refused. Needs cluster level 5. Since 0.5.0.
+	// refused.
 	Put           *KeyPut `protobuf:"bytes,6,opt,name=put,proto3" json:"put,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -798,7 +797,7 @@ type KeyWrite struct {
 	// Only for CLEAR. Unless it is 0, the write is ignored if the set has another generation.
 	Generation uint64 `protobuf:"fixed64,10,opt,name=generation,proto3" json:"generation,omitempty"`
 	// Only for PUT. If set, the put is ignored unless the key has this version, in which case it replaces even a final
-	// value. 0 stands for a key without a value. Needs level 7.
+	// value. 0 stands for a key without a value.
 	IfVersion     *uint64 `protobuf:"fixed64,11,opt,name=if_version,json=ifVersion,proto3,oneof" json:"if_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

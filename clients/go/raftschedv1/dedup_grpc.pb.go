@@ -45,12 +45,12 @@ type DedupServiceClient interface {
 	// fails independently of the others. Safe to repeat.
 	BulkChangeKeys(ctx context.Context, in *BulkChangeKeysRequest, opts ...grpc.CallOption) (*BulkChangeKeysResponse, error)
 	// Changes keys and sets without a lease, atomically and in order. Safe to repeat with the same `writer` and
-	// `sequence`. The keys of steps and of recorded starts are refused. Needs cluster level 6.
+	// `sequence`. The keys of steps and of recorded starts are refused.
 	WriteKeys(ctx context.Context, in *WriteKeysRequest, opts ...grpc.CallOption) (*WriteKeysResponse, error)
 	// Returns the keys whose versions differ from the given ones, linearizably. With `wait` it is a long poll, which
-	// fails with UNAVAILABLE when its node drains or loses the quorum. Needs cluster level 6.
+	// fails with UNAVAILABLE when its node drains or loses the quorum.
 	GetKeys(ctx context.Context, in *GetKeysRequest, opts ...grpc.CallOption) (*GetKeysResponse, error)
-	// Lists a set's members by position, and then in the order of joining. Needs cluster level 6.
+	// Lists a set's members by position, and then in the order of joining.
 	ListSetMembers(ctx context.Context, in *ListSetMembersRequest, opts ...grpc.CallOption) (*ListSetMembersResponse, error)
 }
 
@@ -140,12 +140,12 @@ type DedupServiceServer interface {
 	// fails independently of the others. Safe to repeat.
 	BulkChangeKeys(context.Context, *BulkChangeKeysRequest) (*BulkChangeKeysResponse, error)
 	// Changes keys and sets without a lease, atomically and in order. Safe to repeat with the same `writer` and
-	// `sequence`. The keys of steps and of recorded starts are refused. Needs cluster level 6.
+	// `sequence`. The keys of steps and of recorded starts are refused.
 	WriteKeys(context.Context, *WriteKeysRequest) (*WriteKeysResponse, error)
 	// Returns the keys whose versions differ from the given ones, linearizably. With `wait` it is a long poll, which
-	// fails with UNAVAILABLE when its node drains or loses the quorum. Needs cluster level 6.
+	// fails with UNAVAILABLE when its node drains or loses the quorum.
 	GetKeys(context.Context, *GetKeysRequest) (*GetKeysResponse, error)
-	// Lists a set's members by position, and then in the order of joining. Needs cluster level 6.
+	// Lists a set's members by position, and then in the order of joining.
 	ListSetMembers(context.Context, *ListSetMembersRequest) (*ListSetMembersResponse, error)
 	mustEmbedUnimplementedDedupServiceServer()
 }

@@ -53,7 +53,7 @@ const (
 	// One or more occurrences of the job were skipped.
 	EventType_EVENT_TYPE_JOB_SKIPPED         EventType = 27
 	EventType_EVENT_TYPE_JOB_UPSTREAM_FAILED EventType = 28
-	// An UPSTREAM_FAILED job waits for its upstreams again. Sent from cluster level 3 on.
+	// An UPSTREAM_FAILED job waits for its upstreams again.
 	EventType_EVENT_TYPE_JOB_BLOCKED    EventType = 29
 	EventType_EVENT_TYPE_JOB_NOT_NEEDED EventType = 30
 	// An alert or a cluster alarm was raised, or resolved.
@@ -340,7 +340,7 @@ type EventFilter struct {
 	// Any of the jobs in job_ids and job_names, up to 1,000 in each.
 	JobIds []uint64 `protobuf:"varint,5,rep,packed,name=job_ids,json=jobIds,proto3" json:"job_ids,omitempty"`
 	// Names are looked up in the filter's namespace, or else in "default". Each name must belong to a job when the stream
-	// opens. Since 0.3.0, a name also matches the replaced and pruned jobs that had it, and the jobs that take it later.
+	// opens. A name also matches the replaced and pruned jobs that had it, and the jobs that take it later.
 	JobNames      []string `protobuf:"bytes,6,rep,name=job_names,json=jobNames,proto3" json:"job_names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -299,7 +299,7 @@ func (SkipReason) EnumDescriptor() ([]byte, []int) {
 type ResultEncoding int32
 
 const (
-	// The handler returned no value, its worker sent no encoding, or the result was stored below cluster level 4.
+	// The handler returned no value, its worker sent no encoding, or an earlier release stored the result without one.
 	ResultEncoding_RESULT_ENCODING_UNSPECIFIED ResultEncoding = 0
 	ResultEncoding_RESULT_ENCODING_BYTES       ResultEncoding = 1
 	// A string in UTF-8.
@@ -402,27 +402,27 @@ type Execution struct {
 	// The class of `error`, as the worker reported it.
 	ErrorClass string `protobuf:"bytes,25,opt,name=error_class,json=errorClass,proto3" json:"error_class,omitempty"`
 	// Executions with similar errors share this id; see FailureGroup. Empty unless an attempt has failed. An execution
-	// from before level 6 keeps the id of its earlier group, which spans all tasks and still works in a filter.
+	// that an earlier release stored may keep the id of a group that spans all tasks, which also works in a filter.
 	FailureGroup string `protobuf:"bytes,26,opt,name=failure_group,json=failureGroup,proto3" json:"failure_group,omitempty"`
 	// The time at which the execution became a dead letter, or else the latest of its fire, lease, start and end times.
 	ChangeTime *timestamppb.Timestamp `protobuf:"bytes,27,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"`
 	// The latest progress that any attempt has reported. Set only by GetExecution.
 	Progress *Progress `protobuf:"bytes,28,opt,name=progress,proto3" json:"progress,omitempty"`
-	// The execution that spawned this execution's job, if any. Since 0.4.0.
+	// The execution that spawned this execution's job, if any.
 	Parent *Parent `protobuf:"bytes,29,opt,name=parent,proto3" json:"parent,omitempty"`
-	// Unset if the execution has spawned nothing. Since 0.4.0.
+	// Unset if the execution has spawned nothing.
 	Children *ChildCounts `protobuf:"bytes,30,opt,name=children,proto3" json:"children,omitempty"`
-	// Set while the execution is SNOOZED in a wait. retry_time is then the wait's timeout, or unset. Since 0.4.0.
+	// Set while the execution is SNOOZED in a wait. retry_time is then the wait's timeout, or unset.
 	Waiting *Waiting `protobuf:"bytes,31,opt,name=waiting,proto3" json:"waiting,omitempty"`
-	// Unset if the execution has no journal. Since 0.5.0.
+	// Unset if the execution has no journal.
 	Journal *JournalSummary `protobuf:"bytes,32,opt,name=journal,proto3" json:"journal,omitempty"`
 	// For a dead letter that a bulk replay skips because of later work: the reason. Its job key has had a newer job, or
-	// its parent has handled the failure. Since 0.5.0.
+	// its parent has handled the failure.
 	SupersededReason string `protobuf:"bytes,33,opt,name=superseded_reason,json=supersededReason,proto3" json:"superseded_reason,omitempty"`
 	// Like Job.payload_preview, for the payload that the execution runs with. Set only by lists that are asked for
-	// `payload_previews`. Since 0.5.0.
+	// `payload_previews`.
 	PayloadPreview string `protobuf:"bytes,34,opt,name=payload_preview,json=payloadPreview,proto3" json:"payload_preview,omitempty"`
-	// Job.key; empty if the job has none. Since 0.5.0.
+	// Job.key; empty if the job has none.
 	JobKey        string `protobuf:"bytes,35,opt,name=job_key,json=jobKey,proto3" json:"job_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -785,7 +785,7 @@ type Waiting struct {
 	Signal string `protobuf:"bytes,1,opt,name=signal,proto3" json:"signal,omitempty"`
 	// True if the handler has returned. The execution then ends with its last child, and does not run again.
 	Returned bool `protobuf:"varint,2,opt,name=returned,proto3" json:"returned,omitempty"`
-	// The further signals, any of which ends the wait too. Since 0.5.0.
+	// The further signals, any of which ends the wait too.
 	OtherSignals  []string `protobuf:"bytes,3,rep,name=other_signals,json=otherSignals,proto3" json:"other_signals,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -951,22 +951,18 @@ type ExecutionFilter struct {
 	NameContains string `protobuf:"bytes,13,opt,name=name_contains,json=nameContains,proto3" json:"name_contains,omitempty"`
 	// Excludes dead letters that were replayed or discarded.
 	Unresolved bool `protobuf:"varint,14,opt,name=unresolved,proto3" json:"unresolved,omitempty"`
-	// Makes name_contains also match the text "WORKFLOW / STEP" of a workflow's steps. In a bulk action, it needs cluster
-	// level 3.
+	// Makes name_contains also match the text "WORKFLOW / STEP" of a workflow's steps.
 	SearchSteps bool `protobuf:"varint,21,opt,name=search_steps,json=searchSteps,proto3" json:"search_steps,omitempty"`
-	// Matches the executions of this job's direct children. Needs cluster level 4.
+	// Matches the executions of this job's direct children.
 	ParentJobId uint64 `protobuf:"varint,22,opt,name=parent_job_id,json=parentJobId,proto3" json:"parent_job_id,omitempty"`
 	// These four fields are those of JobFilter. The payload is the execution's own, if a trigger gave it one, and
-	// otherwise its job's present payload. Since 0.5.0.
-	Text string `protobuf:"bytes,23,opt,name=text,proto3" json:"text,omitempty"`
-	// Since 0.5.0.
-	PayloadContains string `protobuf:"bytes,24,opt,name=payload_contains,json=payloadContains,proto3" json:"payload_contains,omitempty"`
-	// Since 0.5.0.
-	Key string `protobuf:"bytes,25,opt,name=key,proto3" json:"key,omitempty"`
-	// Since 0.6.0.
-	Arguments     map[string]string `protobuf:"bytes,26,rep,name=arguments,proto3" json:"arguments,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// otherwise its job's present payload.
+	Text            string            `protobuf:"bytes,23,opt,name=text,proto3" json:"text,omitempty"`
+	PayloadContains string            `protobuf:"bytes,24,opt,name=payload_contains,json=payloadContains,proto3" json:"payload_contains,omitempty"`
+	Key             string            `protobuf:"bytes,25,opt,name=key,proto3" json:"key,omitempty"`
+	Arguments       map[string]string `protobuf:"bytes,26,rep,name=arguments,proto3" json:"arguments,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ExecutionFilter) Reset() {
@@ -1391,9 +1387,9 @@ type ListExecutionsRequest struct {
 	PageToken string           `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	Read      *ReadOptions     `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
 	Filter    *ExecutionFilter `protobuf:"bytes,10,opt,name=filter,proto3" json:"filter,omitempty"`
-	// Sets Execution.payload_preview. Since 0.5.0.
+	// Sets Execution.payload_preview.
 	PayloadPreviews bool `protobuf:"varint,30,opt,name=payload_previews,json=payloadPreviews,proto3" json:"payload_previews,omitempty"`
-	// Lists only the flows that wait for a signal, a sleep or children: the executions with Execution.waiting. Since 1.0.0.
+	// Lists only the flows that wait for a signal, a sleep or children: the executions with Execution.waiting.
 	WaitingFlows  bool `protobuf:"varint,31,opt,name=waiting_flows,json=waitingFlows,proto3" json:"waiting_flows,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1840,7 +1836,7 @@ type ListDeadLettersRequest struct {
 	Filter *ExecutionFilter `protobuf:"bytes,5,opt,name=filter,proto3" json:"filter,omitempty"`
 	// Implied by the filter's `text`, `payload_contains` and `key`.
 	NewestFirst bool `protobuf:"varint,6,opt,name=newest_first,json=newestFirst,proto3" json:"newest_first,omitempty"`
-	// Sets Execution.payload_preview. Since 0.5.0.
+	// Sets Execution.payload_preview.
 	PayloadPreviews bool `protobuf:"varint,30,opt,name=payload_previews,json=payloadPreviews,proto3" json:"payload_previews,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1994,10 +1990,9 @@ func (x *ListDeadLettersResponse) GetProgress() *SearchProgress {
 }
 
 // Failures of one task and error class whose messages differ only in values, such as paths, numbers and quoted strings.
-// Below cluster level 6, a group spans all tasks, and ignores only numbers and ids.
 type FailureGroup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 12 hexadecimal digits, the same on every node. Level 6 changes the ids, and filters still accept the earlier ones.
+	// 12 hexadecimal digits, the same on every node.
 	Id         string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	ErrorClass string `protobuf:"bytes,2,opt,name=error_class,json=errorClass,proto3" json:"error_class,omitempty"`
 	// The shared message, with * for the parts that vary.
@@ -2014,16 +2009,16 @@ type FailureGroup struct {
 	Handlers []string `protobuf:"bytes,9,rep,name=handlers,proto3" json:"handlers,omitempty"`
 	// Up to 10 of the workflows' steps that failed, the latest first.
 	Steps []*FailedStep `protobuf:"bytes,10,rep,name=steps,proto3" json:"steps,omitempty"`
-	// The handler. For a shell command, it is the job's name, the program of a one-off, or from level 7 on the command of
-	// an imported crontab line. Empty below cluster level 6.
+	// The handler. For a shell command, it is the job's name, the program of a one-off, or the command of an imported
+	// crontab line.
 	Task string `protobuf:"bytes,11,opt,name=task,proto3" json:"task,omitempty"`
-	// The line of the example's error that the pattern comes from. Since 0.6.0.
+	// The line of the example's error that the pattern comes from.
 	Message string `protobuf:"bytes,12,opt,name=message,proto3" json:"message,omitempty"`
-	// The 10 workers with the most failures, in that order, and the number of all workers with any. Since 0.6.0.
+	// The 10 workers with the most failures, in that order, and the number of all workers with any.
 	Workers     []*FailedWorker `protobuf:"bytes,13,rep,name=workers,proto3" json:"workers,omitempty"`
 	WorkerCount uint32          `protobuf:"varint,14,opt,name=worker_count,json=workerCount,proto3" json:"worker_count,omitempty"`
 	// The group has the imported crontab lines that begin with `test` or `[`, and have exited with 1 in silence, as they
-	// do without work. It is ranked last, and can be replayed only for one job. Since 0.7.0.
+	// do without work. It is ranked last, and can be replayed only for one job.
 	IsMinor       bool `protobuf:"varint,15,opt,name=is_minor,json=isMinor,proto3" json:"is_minor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2361,11 +2356,10 @@ type ListFailureGroupsRequest struct {
 	PageSize  uint32       `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	PageToken string       `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	Read      *ReadOptions `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
-	// Asks for a single page with the largest groups, each counted over all executions. A node can do that from cluster
-	// level 6 on, if the filter has only a namespace, queue, handler, group and times. It then sets `totals`, and otherwise
-	// ignores this field. Since 0.6.0.
+	// Asks for a single page with the largest groups, each counted over all executions. A node can do that if the filter
+	// has only a namespace, queue, handler, group and times. It then sets `totals`, and otherwise ignores this field.
 	Ranked bool `protobuf:"varint,5,opt,name=ranked,proto3" json:"ranked,omitempty"`
-	// Sets the payload_preview of each group's example. Since 0.5.0.
+	// Sets the payload_preview of each group's example.
 	PayloadPreviews bool `protobuf:"varint,30,opt,name=payload_previews,json=payloadPreviews,proto3" json:"payload_previews,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -2450,7 +2444,7 @@ type ListFailureGroupsResponse struct {
 	NextPageToken string          `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	Index         uint64          `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
 	Progress      *SearchProgress `protobuf:"bytes,4,opt,name=progress,proto3" json:"progress,omitempty"`
-	// Set only in a ranking. Since 0.6.0.
+	// Set only in a ranking.
 	Totals        *FailureTotals `protobuf:"bytes,5,opt,name=totals,proto3" json:"totals,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2528,10 +2522,10 @@ type ReplayDeadLettersRequest struct {
 	// A dead letter is replayed at most once, with or without a request id.
 	RequestId *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	// Starts each new execution with the last progress of its dead letter. It has no effect on a dead letter that was
-	// replayed before. Needs cluster level 4.
+	// replayed before.
 	KeepProgress bool `protobuf:"varint,3,opt,name=keep_progress,json=keepProgress,proto3" json:"keep_progress,omitempty"`
 	// Starts each new execution with an empty journal, and cancels the unfinished children of its dead letter. A replay
-	// with a changed payload always does so. Excludes keep_progress, and needs cluster level 5.
+	// with a changed payload always does so. Excludes keep_progress.
 	Afresh bool `protobuf:"varint,4,opt,name=afresh,proto3" json:"afresh,omitempty"`
 	// Begins the replay at a step or a wait, by forgetting that entry of the journal and all later ones. It is a step's
 	// name, the name of a signal that a wait is for, or "@" and the entry's position. A name means the newest such step
@@ -2541,7 +2535,7 @@ type ReplayDeadLettersRequest struct {
 	// replay is refused if it would forget a spawn, a cancel of children, or more than 5,000 entries or 64 MiB.
 	// ChildService.PreviewReplay lists the finished steps that would run again.
 	//
-	// It takes one execution, excludes keep_progress and afresh, and needs cluster level 8. Since 1.0.0.
+	// It takes one execution, excludes keep_progress and afresh.
 	FromEntry     string `protobuf:"bytes,5,opt,name=from_entry,json=fromEntry,proto3" json:"from_entry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2775,7 +2769,7 @@ type ListOccurrencesRequest struct {
 	Read      *ReadOptions           `protobuf:"bytes,6,opt,name=read,proto3" json:"read,omitempty"`
 	// Finds the job by its name instead of its id.
 	JobName *JobName `protobuf:"bytes,7,opt,name=job_name,json=jobName,proto3" json:"job_name,omitempty"`
-	// Sets Execution.payload_preview. Since 0.5.0.
+	// Sets Execution.payload_preview.
 	PayloadPreviews bool `protobuf:"varint,30,opt,name=payload_previews,json=payloadPreviews,proto3" json:"payload_previews,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -3068,7 +3062,7 @@ type CancelExecutionRequest struct {
 	RequestId *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	// Stops waiting for the run of an absent worker that is known to be dead: the execution is cancelled at once, and
 	// frees its overlap policy, keys and limits. If the job lacks `at_most_once`, all such runs of that worker lose their
-	// leases instead, and are leased again. Refused for any other execution. Needs cluster level 6. Since 0.6.0.
+	// leases instead, and are leased again. Refused for any other execution.
 	Abandon       bool `protobuf:"varint,3,opt,name=abandon,proto3" json:"abandon,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3456,9 +3450,8 @@ func (x *GetResultRequest) GetRead() *ReadOptions {
 type GetResultResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 4 MiB.
-	Result []byte `protobuf:"bytes,1,opt,name=result,proto3" json:"result,omitempty"`
-	Index  uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
-	// Since 0.4.0.
+	Result        []byte         `protobuf:"bytes,1,opt,name=result,proto3" json:"result,omitempty"`
+	Index         uint64         `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
 	Encoding      ResultEncoding `protobuf:"varint,3,opt,name=encoding,proto3,enum=raftsched.v1.ResultEncoding" json:"encoding,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3876,7 +3869,7 @@ type AwaitedResult struct {
 	// The handler's result, after a success.
 	Result   []byte         `protobuf:"bytes,5,opt,name=result,proto3" json:"result,omitempty"`
 	Encoding ResultEncoding `protobuf:"varint,6,opt,name=encoding,proto3,enum=raftsched.v1.ResultEncoding" json:"encoding,omitempty"`
-	// Set in place of `succeeded` after a success whose result retention or the size budget has removed. Since 0.6.0.
+	// Set in place of `succeeded` after a success whose result retention or the size budget has removed.
 	ResultRemoved bool `protobuf:"varint,7,opt,name=result_removed,json=resultRemoved,proto3" json:"result_removed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

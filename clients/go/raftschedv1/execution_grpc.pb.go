@@ -56,20 +56,20 @@ type ExecutionServiceClient interface {
 	CancelExecution(ctx context.Context, in *CancelExecutionRequest, opts ...grpc.CallOption) (*CancelExecutionResponse, error)
 	// Ends the wait of a FAILED or SNOOZED execution, so that its next attempt is due now. It stays the same execution,
 	// with the same idempotency key, and gets no extra attempt. In any other state the call fails with NO_RETRY_WAITING.
-	// Needs cluster level 3. From level 8 on, it also ends the pause before a step's next try.
+	// It also ends the pause before a step's next try.
 	RetryExecution(ctx context.Context, in *RetryExecutionRequest, opts ...grpc.CallOption) (*RetryExecutionResponse, error)
-	// Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000. Needs cluster level 3.
+	// Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000.
 	RetryJob(ctx context.Context, in *RetryJobRequest, opts ...grpc.CallOption) (*RetryJobResponse, error)
 	// Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
 	// has succeeded.
 	GetResult(ctx context.Context, in *GetResultRequest, opts ...grpc.CallOption) (*GetResultResponse, error)
 	// Returns the next part of what an execution's attempts have logged and printed: from the worker while an attempt
 	// runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node
-	// drains or loses the quorum. Nodes before 0.6.0 lack this call.
+	// drains or loses the quorum.
 	GetOutput(ctx context.Context, in *GetOutputRequest, opts ...grpc.CallOption) (*GetOutputResponse, error)
 	// A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
 	// those that have not ended. It begins with a linearizable read, and fails with UNAVAILABLE when its node drains or
-	// loses the quorum. Nodes before 0.5.0 lack this call.
+	// loses the quorum.
 	WaitForResults(ctx context.Context, in *WaitForResultsRequest, opts ...grpc.CallOption) (*WaitForResultsResponse, error)
 	// Lists the dead letters that were neither replayed nor discarded, in the order in which they became dead letters.
 	// With a filter, a page may be short; see SearchProgress.
@@ -253,20 +253,20 @@ type ExecutionServiceServer interface {
 	CancelExecution(context.Context, *CancelExecutionRequest) (*CancelExecutionResponse, error)
 	// Ends the wait of a FAILED or SNOOZED execution, so that its next attempt is due now. It stays the same execution,
 	// with the same idempotency key, and gets no extra attempt. In any other state the call fails with NO_RETRY_WAITING.
-	// Needs cluster level 3. From level 8 on, it also ends the pause before a step's next try.
+	// It also ends the pause before a step's next try.
 	RetryExecution(context.Context, *RetryExecutionRequest) (*RetryExecutionResponse, error)
-	// Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000. Needs cluster level 3.
+	// Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000.
 	RetryJob(context.Context, *RetryJobRequest) (*RetryJobResponse, error)
 	// Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
 	// has succeeded.
 	GetResult(context.Context, *GetResultRequest) (*GetResultResponse, error)
 	// Returns the next part of what an execution's attempts have logged and printed: from the worker while an attempt
 	// runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node
-	// drains or loses the quorum. Nodes before 0.6.0 lack this call.
+	// drains or loses the quorum.
 	GetOutput(context.Context, *GetOutputRequest) (*GetOutputResponse, error)
 	// A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
 	// those that have not ended. It begins with a linearizable read, and fails with UNAVAILABLE when its node drains or
-	// loses the quorum. Nodes before 0.5.0 lack this call.
+	// loses the quorum.
 	WaitForResults(context.Context, *WaitForResultsRequest) (*WaitForResultsResponse, error)
 	// Lists the dead letters that were neither replayed nor discarded, in the order in which they became dead letters.
 	// With a filter, a page may be short; see SearchProgress.

@@ -34,7 +34,7 @@ const (
 	ExplainReason_EXPLAIN_REASON_DISKS_FULL ExplainReason = 2
 	// The replicated clock is ahead of the real time, and stands still until the real time catches up.
 	ExplainReason_EXPLAIN_REASON_CLOCK_AHEAD ExplainReason = 3
-	// Ready or due work waits while a node cannot keep up with its workers, so more workers would not help. Since 0.5.0.
+	// Ready or due work waits while a node cannot keep up with its workers, so more workers would not help.
 	ExplainReason_EXPLAIN_REASON_NODE_OVERLOADED ExplainReason = 4
 	// The queue of the ready execution is paused.
 	ExplainReason_EXPLAIN_REASON_QUEUE_PAUSED ExplainReason = 10
@@ -48,9 +48,9 @@ const (
 	ExplainReason_EXPLAIN_REASON_LIMIT_FULL ExplainReason = 14
 	// A rate limit is reached.
 	ExplainReason_EXPLAIN_REASON_RATE_LIMITED ExplainReason = 15
-	// The attempts of the handler keep failing, so only a few start until one succeeds. Since 0.6.0.
+	// The attempts of the handler keep failing, so only a few start until one succeeds.
 	ExplainReason_EXPLAIN_REASON_HANDLER_PACED ExplainReason = 25
-	// The circuit breaker of a queue, tenant or handler is open. Since 0.6.0.
+	// The circuit breaker of a queue, tenant or handler is open.
 	ExplainReason_EXPLAIN_REASON_CIRCUIT_OPEN ExplainReason = 26
 	// Other executions have used up the limit of the concurrency key.
 	ExplainReason_EXPLAIN_REASON_CONCURRENCY_KEY_TAKEN ExplainReason = 16
@@ -74,22 +74,22 @@ const (
 	ExplainReason_EXPLAIN_REASON_FAILED ExplainReason = 34
 	// The job or the execution was cancelled, or a deployment has replaced or pruned the job.
 	ExplainReason_EXPLAIN_REASON_CANCELLED ExplainReason = 35
-	// The execution waits for its children; `blocking_job_ids` names some. Since 0.4.0.
+	// The execution waits for its children; `blocking_job_ids` names some.
 	ExplainReason_EXPLAIN_REASON_WAITS_FOR_CHILDREN ExplainReason = 36
-	// The execution waits for a signal, and times out at `until`. Since 0.4.0.
+	// The execution waits for a signal, and times out at `until`.
 	ExplainReason_EXPLAIN_REASON_WAITS_FOR_SIGNAL ExplainReason = 37
-	// Another job with the same job key must end first, with its descendants and its cancelled handlers. Since 0.4.0.
+	// Another job with the same job key must end first, with its descendants and its cancelled handlers.
 	ExplainReason_EXPLAIN_REASON_WAITS_FOR_KEY ExplainReason = 38
-	// Only in `also`: the job stands for several sends with its job key. Since 0.4.0.
+	// Only in `also`: the job stands for several sends with its job key.
 	ExplainReason_EXPLAIN_REASON_MERGED ExplainReason = 39
-	// Only in `also`: a run has made a mistake that would have failed a strict handler. Since 0.5.0.
+	// Only in `also`: a run has made a mistake that would have failed a strict handler.
 	ExplainReason_EXPLAIN_REASON_JOURNAL_WARNING ExplainReason = 70
-	// Only in `also`: a signal came after its wait had timed out, and the handler had gone on without it. Since 0.5.0.
+	// Only in `also`: a signal came after its wait had timed out, and the handler had gone on without it.
 	ExplainReason_EXPLAIN_REASON_SIGNAL_TOO_LATE ExplainReason = 71
-	// A worker gets only probes, because its last attempts of the handler failed. Since 0.6.0.
+	// A worker gets only probes, because its last attempts of the handler failed.
 	ExplainReason_EXPLAIN_REASON_WORKER_EJECTED ExplainReason = 72
 	// A run that starts at most once, or a Celery task, has begun, and its worker is silent. The cluster gives it up at
-	// `until`. Since 0.6.0.
+	// `until`.
 	ExplainReason_EXPLAIN_REASON_WORKER_ABSENT ExplainReason = 80
 	// The job is not due yet.
 	ExplainReason_EXPLAIN_REASON_NOT_DUE ExplainReason = 40

@@ -95,9 +95,9 @@ type GetLoadResponse struct {
 	Rates   *QueueRates `protobuf:"bytes,8,opt,name=rates,proto3" json:"rates,omitempty"`
 	Index   uint64      `protobuf:"varint,9,opt,name=index,proto3" json:"index,omitempty"`
 	// The flows that wait for a signal, a sleep or children, as ListExecutions lists them with `waiting_flows`. The node
-	// examines at most 1,000 waits. Since 1.0.0.
+	// examines at most 1,000 waits.
 	WaitingFlows uint64 `protobuf:"varint,10,opt,name=waiting_flows,json=waitingFlows,proto3" json:"waiting_flows,omitempty"`
-	// True if there were more waits than that, so that `waiting_flows` is a lower bound. Since 1.0.0.
+	// True if there were more waits than that, so that `waiting_flows` is a lower bound.
 	MoreWaitingFlows bool `protobuf:"varint,11,opt,name=more_waiting_flows,json=moreWaitingFlows,proto3" json:"more_waiting_flows,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache

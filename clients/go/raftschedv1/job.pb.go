@@ -368,7 +368,7 @@ const (
 	// Every upstream has succeeded or was skipped. The job does not run if an upstream fails.
 	DependencyRule_DEPENDENCY_RULE_NONE_FAILED DependencyRule = 4
 	// At least one upstream has failed. The job does not run if all upstreams end without a failure. No job can depend on
-	// such an error step. Needs cluster level 4.
+	// such an error step.
 	DependencyRule_DEPENDENCY_RULE_ANY_FAILED DependencyRule = 5
 )
 
@@ -489,7 +489,7 @@ const (
 	// The occurrence waits for earlier ones to finish. If overlap_limit occurrences are already waiting, it is recorded
 	// as skipped.
 	OverlapPolicy_OVERLAP_POLICY_QUEUE OverlapPolicy = 3
-	// The unfinished executions are cancelled, and the occurrence runs. Since 0.6.0, it waits for replays instead.
+	// The unfinished executions are cancelled, and the occurrence runs. It waits for replays instead.
 	OverlapPolicy_OVERLAP_POLICY_REPLACE OverlapPolicy = 4
 )
 
@@ -893,7 +893,7 @@ type Job struct {
 	Name *string `protobuf:"bytes,3,opt,name=name,proto3,oneof" json:"name,omitempty"`
 	// The function a worker runs, such as "reports.nightly". 1–200 characters of [A-Za-z0-9_.:/-].
 	Handler string `protobuf:"bytes,4,opt,name=handler,proto3" json:"handler,omitempty"`
-	// Up to 4 MiB, or 256 KiB below cluster level 5. It is passed to the handler unchanged.
+	// Up to 4 MiB. It is passed to the handler unchanged.
 	Payload []byte `protobuf:"bytes,5,opt,name=payload,proto3" json:"payload,omitempty"`
 	// "application/octet-stream" when empty.
 	ContentType string `protobuf:"bytes,6,opt,name=content_type,json=contentType,proto3" json:"content_type,omitempty"`
@@ -975,10 +975,9 @@ type Job struct {
 	WaitReason string `protobuf:"bytes,40,opt,name=wait_reason,json=waitReason,proto3" json:"wait_reason,omitempty"`
 	// True if the job is an UPSTREAM_FAILED one-off that may still run, because dead letters upstream of it are being
 	// replayed. The search for such replays covers up to 5,000 dependencies. Set only by GetJob; ignored in requests.
-	// Since 0.3.0.
 	AwaitsReplay bool `protobuf:"varint,54,opt,name=awaits_replay,json=awaitsReplay,proto3" json:"awaits_replay,omitempty"`
 	// The replaced and pruned jobs with this name that a cancel by name would also cancel. Set only by GetJob by name;
-	// ignored in requests. Since 0.3.0.
+	// ignored in requests.
 	EarlierIds []uint64 `protobuf:"varint,55,rep,packed,name=earlier_ids,json=earlierIds,proto3" json:"earlier_ids,omitempty"`
 	// The newest execution, if it is still kept. Ignored in requests.
 	LastRun *Run `protobuf:"bytes,45,opt,name=last_run,json=lastRun,proto3" json:"last_run,omitempty"`
@@ -988,21 +987,21 @@ type Job struct {
 	// while later runs wait, run or are skipped. If runs overlap, a success clears only the failures that came before its
 	// end. The success of a replay or a backfill clears only a run of the same or an earlier scheduled time, and its
 	// failure does not count if a run of a later scheduled time has succeeded. Only the newest 200 executions are read.
-	// Set only by ListJobs with `recent_runs`; ignored in requests. Since 2.0.0.
+	// Set only by ListJobs with `recent_runs`; ignored in requests.
 	UnsuccessfulRun *Run `protobuf:"bytes,69,opt,name=unsuccessful_run,json=unsuccessfulRun,proto3" json:"unsuccessful_run,omitempty"`
 	// Whether the jitter only delays an occurrence, or may also move it earlier. AROUND needs a jitter.
 	JitterMode JitterMode `protobuf:"varint,39,opt,name=jitter_mode,json=jitterMode,proto3,enum=raftsched.v1.JitterMode" json:"jitter_mode,omitempty"`
 	// Input only: the start and the end of a cron or interval schedule, counted from the request like `delay`.
 	StartDelay *durationpb.Duration `protobuf:"bytes,51,opt,name=start_delay,json=startDelay,proto3" json:"start_delay,omitempty"`
 	EndDelay   *durationpb.Duration `protobuf:"bytes,52,opt,name=end_delay,json=endDelay,proto3" json:"end_delay,omitempty"`
-	// The execution that spawned this job, if any. Ignored in requests. Since 0.4.0.
+	// The execution that spawned this job, if any. Ignored in requests.
 	Parent *Parent `protobuf:"bytes,56,opt,name=parent,proto3" json:"parent,omitempty"`
-	// The children of the newest execution, if it has any. Set only by GetJob; ignored in requests. Since 0.4.0.
+	// The children of the newest execution, if it has any. Set only by GetJob; ignored in requests.
 	Children *ChildCounts `protobuf:"bytes,57,opt,name=children,proto3" json:"children,omitempty"`
 	// The job key, up to 200 characters. Among the jobs with the same namespace, handler and key, at most one has begun
 	// and at most one waits. A job waits until its first lease, and has begun from then until it ends. `if_waiting` and
 	// `if_running` decide whether a create makes a job, or is merged into one of these two. Only for one-off jobs without
-	// a name, upstreams or a parent. Needs cluster level 4.
+	// a name, upstreams or a parent.
 	Key string `protobuf:"bytes,58,opt,name=key,proto3" json:"key,omitempty"`
 	// Input only, and only with a key.
 	IfWaiting IfWaiting `protobuf:"varint,59,opt,name=if_waiting,json=ifWaiting,proto3,enum=raftsched.v1.IfWaiting" json:"if_waiting,omitempty"`
@@ -1017,21 +1016,19 @@ type Job struct {
 	OmittedPayloadBytes uint32 `protobuf:"varint,64,opt,name=omitted_payload_bytes,json=omittedPayloadBytes,proto3" json:"omitted_payload_bytes,omitempty"`
 	// The payload's first 200 characters, with the escapes of JSON decoded, and then "…" if there are more. A binary
 	// payload shows as "(binary)" and its first bytes in hex. The text may contain control characters. Set only by
-	// ListJobs with `payload_previews`; ignored in requests. Since 0.5.0.
+	// ListJobs with `payload_previews`; ignored in requests.
 	PayloadPreview string `protobuf:"bytes,65,opt,name=payload_preview,json=payloadPreview,proto3" json:"payload_preview,omitempty"`
-	// The average number of executions with this job's concurrency_key that are leased per second, as in
-	// Limit.rate_per_s with the default burst; unlimited when 0. Needs a concurrency key, and cluster level 4.
-	// Since 0.4.0.
+	// The average number of executions with this job's concurrency_key that are leased per second, as in Limit.rate_per_s
+	// with the default burst; unlimited when 0. Needs a concurrency key.
 	ConcurrencyRatePerS float64 `protobuf:"fixed64,63,opt,name=concurrency_rate_per_s,json=concurrencyRatePerS,proto3" json:"concurrency_rate_per_s,omitempty"`
 	// Each attempt starts at most once: a run that has begun is never leased again after a lost lease. It continues
-	// through an outage, and becomes a dead letter if its worker stays away for too long. Needs cluster level 6.
-	// Since 0.6.0.
+	// through an outage, and becomes a dead letter if its worker stays away for too long.
 	AtMostOnce bool `protobuf:"varint,66,opt,name=at_most_once,json=atMostOnce,proto3" json:"at_most_once,omitempty"`
-	// How long such a run continues without contact between its worker and the cluster, 1 s to 7 days; 1 hour when
-	// unset. Needs at_most_once. Since 0.6.0.
+	// How long such a run continues without contact between its worker and the cluster, 1 s to 7 days; 1 hour when unset.
+	// Needs at_most_once.
 	AtMostOnceGrace *durationpb.Duration `protobuf:"bytes,67,opt,name=at_most_once_grace,json=atMostOnceGrace,proto3" json:"at_most_once_grace,omitempty"`
 	// The jobs with this setting in one queue, priority, tenant and namespace start in the order in which they came due,
-	// whatever their handlers. Together they get the share of one handler. Needs cluster level 6. Since 0.6.0.
+	// whatever their handlers. Together they get the share of one handler.
 	Fifo          bool `protobuf:"varint,68,opt,name=fifo,proto3" json:"fifo,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1698,7 +1695,7 @@ type Cron struct {
 	// replaced by a number that is hashed from the job's name, or from its handler if it has no name; responses show the
 	// number. `@every 1h30m` must be the only expression, and turns the schedule into an interval; responses show the
 	// interval. With a time zone, `@every 14d` stays a cron schedule, which keeps the local time of `start` through clock
-	// changes. That needs whole days, a start, and cluster level 7.
+	// changes. That needs whole days and a start.
 	Expression string `protobuf:"bytes,1,opt,name=expression,proto3" json:"expression,omitempty"`
 	// An IANA time zone; "UTC" when empty.
 	TimeZone string `protobuf:"bytes,2,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
@@ -2188,7 +2185,7 @@ type Run struct {
 	// occurrences. `scheduled_for` is the time of the last skipped occurrence.
 	SkipReason string `protobuf:"bytes,8,opt,name=skip_reason,json=skipReason,proto3" json:"skip_reason,omitempty"`
 	SkipCount  uint64 `protobuf:"varint,9,opt,name=skip_count,json=skipCount,proto3" json:"skip_count,omitempty"`
-	// "children", "signal" or "sleep" while the execution is SNOOZED in a wait; see Execution.waiting. Since 0.5.0.
+	// "children", "signal" or "sleep" while the execution is SNOOZED in a wait; see Execution.waiting.
 	WaitsFor      string `protobuf:"bytes,10,opt,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2697,7 +2694,7 @@ type Send struct {
 	Tracestate  string `protobuf:"bytes,3,opt,name=tracestate,proto3" json:"tracestate,omitempty"`
 	// If true, the job in the response has only its id, which is faster.
 	IdOnly bool `protobuf:"varint,4,opt,name=id_only,json=idOnly,proto3" json:"id_only,omitempty"`
-	// A ChangeSchedules call, in place of `request`. Nodes before 0.7.0 refuse it.
+	// A ChangeSchedules call, in place of `request`.
 	ChangeSchedules *ChangeSchedulesRequest `protobuf:"bytes,5,opt,name=change_schedules,json=changeSchedules,proto3" json:"change_schedules,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -3126,7 +3123,7 @@ type GetJobRequest_Name struct {
 }
 
 type GetJobRequest_CreatedBy struct {
-	// The job that a create has returned, or its first job. Since 0.5.0.
+	// The job that a create has returned, or its first job.
 	CreatedBy *CreateRequestId `protobuf:"bytes,4,opt,name=created_by,json=createdBy,proto3,oneof"`
 }
 
@@ -3191,7 +3188,7 @@ func (x *CreateRequestId) GetRequestId() string {
 }
 
 // A name refers to the newest job or workflow that took it. A request that is repeated with its request_id never
-// affects a successor that has taken the name since. A change by name with a request_id needs cluster level 2.
+// affects a successor that has taken the name since.
 type JobName struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -3307,13 +3304,13 @@ type ListJobsRequest struct {
 	Order     JobOrder     `protobuf:"varint,10,opt,name=order,proto3,enum=raftsched.v1.JobOrder" json:"order,omitempty"`
 	// The maximum length of Job.recent_runs, up to 20.
 	RecentRuns uint32 `protobuf:"varint,11,opt,name=recent_runs,json=recentRuns,proto3" json:"recent_runs,omitempty"`
-	// Sets Job.payload_preview. Since 0.5.0.
+	// Sets Job.payload_preview.
 	PayloadPreviews bool `protobuf:"varint,30,opt,name=payload_previews,json=payloadPreviews,proto3" json:"payload_previews,omitempty"`
 	// Lists only the jobs of hosts, and finds them by their names instead of scanning all jobs. Such a job runs a command
 	// or has the label `host`, and its name begins with its queue's name and a slash, as in "db1/backup". A crontab line
-	// that still has its name from a release up to 0.5.0 counts too. The list has the newest job of each name. It is
-	// sorted by namespace and name, except that names from 0.1.0 come last, so `order` must be unset. Its pages have no
-	// `progress`. Since 1.0.0.
+	// whose name begins with "crontab:" counts too. The list has the newest job of each name. It is sorted by namespace
+	// and name, except that names that an earlier release stored by their hash come last, so `order` must be unset. Its
+	// pages have no `progress`.
 	HostJobs      bool `protobuf:"varint,31,opt,name=host_jobs,json=hostJobs,proto3" json:"host_jobs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3465,28 +3462,25 @@ type JobFilter struct {
 	NameContains string `protobuf:"bytes,6,opt,name=name_contains,json=nameContains,proto3" json:"name_contains,omitempty"`
 	// Job.last_run has any of these outcomes. SKIPPED is not allowed.
 	LastOutcomes []RunOutcome `protobuf:"varint,7,rep,packed,name=last_outcomes,json=lastOutcomes,proto3,enum=raftsched.v1.RunOutcome" json:"last_outcomes,omitempty"`
-	// Matches only jobs with a cron or an interval, and their downstream jobs. In a bulk action, it needs cluster level
-	// 3.
+	// Matches only jobs with a cron or an interval, and their downstream jobs.
 	Recurring bool `protobuf:"varint,20,opt,name=recurring,proto3" json:"recurring,omitempty"`
-	// Makes name_contains also match the text "WORKFLOW / STEP" of a workflow's steps. In a bulk action, it needs cluster
-	// level 3.
+	// Makes name_contains also match the text "WORKFLOW / STEP" of a workflow's steps.
 	SearchSteps bool `protobuf:"varint,21,opt,name=search_steps,json=searchSteps,proto3" json:"search_steps,omitempty"`
-	// Matches the direct children of this job's executions. Needs cluster level 4.
+	// Matches the direct children of this job's executions.
 	ParentJobId uint64 `protobuf:"varint,22,opt,name=parent_job_id,json=parentJobId,proto3" json:"parent_job_id,omitempty"`
-	// A substring of the job's name, step title, handler, job key or payload, ignoring case. Up to 200 characters.
-	// The escapes in a JSON payload are decoded first. Blanks and double quotes next to ":", "=" and "," are ignored, and
-	// "=" equals ":", so order_id=4711 matches {"order_id": "4711"}.
-	// With this field or one of the next two, the default order is NEWEST, and a bulk action needs cluster level 5.
-	// Since 0.5.0.
+	// A substring of the job's name, step title, handler, job key or payload, ignoring case. Up to 200 characters. The
+	// escapes in a JSON payload are decoded first. Blanks and double quotes next to ":", "=" and "," are ignored, and "="
+	// equals ":", so order_id=4711 matches {"order_id": "4711"}. With this field or one of the next two, the default
+	// order is NEWEST.
 	Text string `protobuf:"bytes,23,opt,name=text,proto3" json:"text,omitempty"`
-	// Like `text`, for the payload only. Since 0.5.0.
+	// Like `text`, for the payload only.
 	PayloadContains string `protobuf:"bytes,24,opt,name=payload_contains,json=payloadContains,proto3" json:"payload_contains,omitempty"`
-	// The exact job key, also of a job that has finished. Since 0.5.0.
+	// The exact job key, also of a job that has finished.
 	Key string `protobuf:"bytes,25,opt,name=key,proto3" json:"key,omitempty"`
-	// The JSON payload must have all of these arguments, with exactly these values: order_id=4711 does not match 47110.
-	// A name is a path, such as "order.id", "items.0.sku" or "items.*.sku", and "0" is the first positional argument.
-	// The value 4711 matches that number and that string. In double quotes, a value is a JSON string, and matches only
-	// a string. Up to 10 arguments. The default order is NEWEST, and a bulk action needs cluster level 6. Since 0.6.0.
+	// The JSON payload must have all of these arguments, with exactly these values: order_id=4711 does not match 47110. A
+	// name is a path, such as "order.id", "items.0.sku" or "items.*.sku", and "0" is the first positional argument. The
+	// value 4711 matches that number and that string. In double quotes, a value is a JSON string, and matches only a
+	// string. Up to 10 arguments. The default order is NEWEST.
 	Arguments     map[string]string `protobuf:"bytes,26,rep,name=arguments,proto3" json:"arguments,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3811,7 +3805,7 @@ type CancelJobsByKeyRequest struct {
 	Key       string `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
 	// See PauseJobRequest.request_id. A repeated request returns its first response, and spares newer jobs of the key.
 	RequestId *string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
-	// Cancels nothing, and returns the jobs that a new request would cancel now. Since 0.6.0.
+	// Cancels nothing, and returns the jobs that a new request would cancel now.
 	DryRun        bool `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3939,9 +3933,9 @@ type UpdateJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The job's id and its new values. Fields that the mask does not name are ignored.
 	Job *Job `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// Fields of Job by name, such as "payload" or "cron". Since 0.2.0, a path may also name a part of cron, interval,
-	// retry or retention, such as "cron.expression"; the other parts then keep their values. "cron.start" and "cron.end"
-	// apply to an interval too. A named field that `job` leaves unset returns to its default, except for a schedule.
+	// Fields of Job by name, such as "payload" or "cron". A path may also name a part of cron, interval, retry or
+	// retention, such as "cron.expression"; the other parts then keep their values. "cron.start" and "cron.end" apply to
+	// an interval too. A named field that `job` leaves unset returns to its default, except for a schedule.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,2,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	// The etag of an earlier response. The call fails with ABORTED if the job has changed since. No check when unset.
 	Etag string `protobuf:"bytes,3,opt,name=etag,proto3" json:"etag,omitempty"`

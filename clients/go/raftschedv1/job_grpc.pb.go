@@ -61,7 +61,7 @@ type JobServiceClient interface {
 	// Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles
 	// one message at a time, and responds to each in order. It checks the stream's token again for each message. If it
 	// ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect.
-	// Any other status is the error of all sends of the oldest such message. Nodes before 0.5.0 lack this call.
+	// Any other status is the error of all sends of the oldest such message.
 	SendJobs(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[SendJobsRequest, SendJobsResponse], error)
 	// Returns a job, by id or by name.
 	GetJob(ctx context.Context, in *GetJobRequest, opts ...grpc.CallOption) (*GetJobResponse, error)
@@ -69,7 +69,7 @@ type JobServiceClient interface {
 	ListJobs(ctx context.Context, in *ListJobsRequest, opts ...grpc.CallOption) (*ListJobsResponse, error)
 	// Moves a job to CANCELLED. Fails with FAILED_PRECONDITION while one of its executions is RUNNING. Safe to repeat.
 	CancelJob(ctx context.Context, in *CancelJobRequest, opts ...grpc.CallOption) (*CancelJobResponse, error)
-	// Cancels the waiting and the running job of a job key. Succeeds if there is none. Needs cluster level 4.
+	// Cancels the waiting and the running job of a job key. Succeeds if there is none.
 	CancelJobsByKey(ctx context.Context, in *CancelJobsByKeyRequest, opts ...grpc.CallOption) (*CancelJobsByKeyResponse, error)
 	// Changes the fields that the mask names. A tick that is already due is neither lost nor repeated.
 	UpdateJob(ctx context.Context, in *UpdateJobRequest, opts ...grpc.CallOption) (*UpdateJobResponse, error)
@@ -88,14 +88,14 @@ type JobServiceClient interface {
 	// Returns the times at which a job would run, without registering it.
 	PreviewSchedule(ctx context.Context, in *PreviewScheduleRequest, opts ...grpc.CallOption) (*PreviewScheduleResponse, error)
 	// Saves, pauses, resumes and removes named schedules, in order. If a field is invalid, nothing changes. If the stored
-	// state refuses a change, the call fails with that error, and the earlier changes stay. Needs cluster level 7.
+	// state refuses a change, the call fails with that error, and the earlier changes stay.
 	ChangeSchedules(ctx context.Context, in *ChangeSchedulesRequest, opts ...grpc.CallOption) (*ChangeSchedulesResponse, error)
 	// Lists a handler's named schedules by name. The cost does not depend on other jobs. A page may be short.
 	ListSchedules(ctx context.Context, in *ListSchedulesRequest, opts ...grpc.CallOption) (*ListSchedulesResponse, error)
 	// Gives one page of a task's named schedules the task's present settings. A schedule that is saved or removed
-	// meanwhile stays as that call has left it. Safe to repeat. Needs cluster level 7.
+	// meanwhile stays as that call has left it. Safe to repeat.
 	RefreshSchedules(ctx context.Context, in *RefreshSchedulesRequest, opts ...grpc.CallOption) (*RefreshSchedulesResponse, error)
-	// Finds the tasks whose named schedules need RefreshSchedules, or another queue. Needs cluster level 7.
+	// Finds the tasks whose named schedules need RefreshSchedules, or another queue.
 	CheckSchedules(ctx context.Context, in *CheckSchedulesRequest, opts ...grpc.CallOption) (*CheckSchedulesResponse, error)
 }
 
@@ -321,7 +321,7 @@ type JobServiceServer interface {
 	// Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles
 	// one message at a time, and responds to each in order. It checks the stream's token again for each message. If it
 	// ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect.
-	// Any other status is the error of all sends of the oldest such message. Nodes before 0.5.0 lack this call.
+	// Any other status is the error of all sends of the oldest such message.
 	SendJobs(grpc.BidiStreamingServer[SendJobsRequest, SendJobsResponse]) error
 	// Returns a job, by id or by name.
 	GetJob(context.Context, *GetJobRequest) (*GetJobResponse, error)
@@ -329,7 +329,7 @@ type JobServiceServer interface {
 	ListJobs(context.Context, *ListJobsRequest) (*ListJobsResponse, error)
 	// Moves a job to CANCELLED. Fails with FAILED_PRECONDITION while one of its executions is RUNNING. Safe to repeat.
 	CancelJob(context.Context, *CancelJobRequest) (*CancelJobResponse, error)
-	// Cancels the waiting and the running job of a job key. Succeeds if there is none. Needs cluster level 4.
+	// Cancels the waiting and the running job of a job key. Succeeds if there is none.
 	CancelJobsByKey(context.Context, *CancelJobsByKeyRequest) (*CancelJobsByKeyResponse, error)
 	// Changes the fields that the mask names. A tick that is already due is neither lost nor repeated.
 	UpdateJob(context.Context, *UpdateJobRequest) (*UpdateJobResponse, error)
@@ -348,14 +348,14 @@ type JobServiceServer interface {
 	// Returns the times at which a job would run, without registering it.
 	PreviewSchedule(context.Context, *PreviewScheduleRequest) (*PreviewScheduleResponse, error)
 	// Saves, pauses, resumes and removes named schedules, in order. If a field is invalid, nothing changes. If the stored
-	// state refuses a change, the call fails with that error, and the earlier changes stay. Needs cluster level 7.
+	// state refuses a change, the call fails with that error, and the earlier changes stay.
 	ChangeSchedules(context.Context, *ChangeSchedulesRequest) (*ChangeSchedulesResponse, error)
 	// Lists a handler's named schedules by name. The cost does not depend on other jobs. A page may be short.
 	ListSchedules(context.Context, *ListSchedulesRequest) (*ListSchedulesResponse, error)
 	// Gives one page of a task's named schedules the task's present settings. A schedule that is saved or removed
-	// meanwhile stays as that call has left it. Safe to repeat. Needs cluster level 7.
+	// meanwhile stays as that call has left it. Safe to repeat.
 	RefreshSchedules(context.Context, *RefreshSchedulesRequest) (*RefreshSchedulesResponse, error)
-	// Finds the tasks whose named schedules need RefreshSchedules, or another queue. Needs cluster level 7.
+	// Finds the tasks whose named schedules need RefreshSchedules, or another queue.
 	CheckSchedules(context.Context, *CheckSchedulesRequest) (*CheckSchedulesResponse, error)
 	mustEmbedUnimplementedJobServiceServer()
 }

@@ -77,9 +77,9 @@ func (LimitScope) EnumDescriptor() ([]byte, []int) {
 type Limit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Scope LimitScope             `protobuf:"varint,1,opt,name=scope,proto3,enum=raftsched.v1.LimitScope" json:"scope,omitempty"`
-	// The name of the queue, tenant or handler. A limit on a handler or tenant applies across all namespaces.
-	// From cluster level 4 on, the tenant "*" is the default: each named tenant without a limit of its own gets this
-	// concurrency, rate, burst and weight for itself.
+	// The name of the queue, tenant or handler. A limit on a handler or tenant applies across all namespaces. The tenant
+	// "*" is the default: each named tenant without a limit of its own gets this concurrency, rate, burst and weight for
+	// itself.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// The maximum number of executions that are leased or running at once, up to 1,000,000; unlimited when 0.
 	Concurrency uint32 `protobuf:"varint,3,opt,name=concurrency,proto3" json:"concurrency,omitempty"`
@@ -93,23 +93,24 @@ type Limit struct {
 	// 1–100; 1 when 0. Only for the scope TENANT.
 	Weight uint32 `protobuf:"varint,6,opt,name=weight,proto3" json:"weight,omitempty"`
 	// Whether executions wait, with their attempts unspent, once many different jobs have failed in a row. A few probes
-	// find the recovery. The handler "*" sets this for every handler without ignore_streaks. Since 0.6.0.
+	// find the recovery. The handler "*" sets this for every handler without ignore_streaks.
 	CircuitBreaker bool `protobuf:"varint,7,opt,name=circuit_breaker,json=circuitBreaker,proto3" json:"circuit_breaker,omitempty"`
 	// Whether failures never pace the handler, and eject none of its workers. Only for the scope HANDLER, and not with
 	// circuit_breaker. The handler "*", which takes only one of these two options, sets this for every handler without a
-	// breaker. Needs cluster level 7. Since 0.7.0.
+	// breaker.
 	IgnoreStreaks bool `protobuf:"varint,8,opt,name=ignore_streaks,json=ignoreStreaks,proto3" json:"ignore_streaks,omitempty"`
 	// Output only. The number of current leases that count against the limit; 0 for the default limit.
 	Leased uint64 `protobuf:"varint,10,opt,name=leased,proto3" json:"leased,omitempty"`
-	// Set if the limit may not do what it seems to, and says what to do. Ignored in requests. Since 0.4.0.
+	// Set if the limit may not do what it seems to, and says what to do. Ignored in requests.
 	Warning string `protobuf:"bytes,11,opt,name=warning,proto3" json:"warning,omitempty"`
-	// Whether this is the default limit: the tenant "*", put at level 4 or later. Ignored in requests. Since 0.4.0.
+	// Whether this is the default limit: the tenant "*", unless `warning` says that it must be put again. Ignored in
+	// requests.
 	IsDefault bool `protobuf:"varint,12,opt,name=is_default,json=isDefault,proto3" json:"is_default,omitempty"`
 	// The number of circuits that this limit's breaker has open now. In each namespace, a handler has one circuit for
-	// each tenant, and one for all tenants. Ignored in requests. Since 0.6.0.
+	// each tenant, and one for all tenants. Ignored in requests.
 	OpenCircuits uint32 `protobuf:"varint,13,opt,name=open_circuits,json=openCircuits,proto3" json:"open_circuits,omitempty"`
 	// For the handler "*" with a circuit breaker: the handlers whose breaker is open, at most 1,000, sorted by name.
-	// Ignored in requests. Since 0.7.0.
+	// Ignored in requests.
 	OpenHandlers  []string `protobuf:"bytes,14,rep,name=open_handlers,json=openHandlers,proto3" json:"open_handlers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

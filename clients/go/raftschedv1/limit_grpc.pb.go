@@ -41,7 +41,6 @@ type LimitServiceClient interface {
 	// Deletes a limit. Safe to repeat.
 	DeleteLimit(ctx context.Context, in *DeleteLimitRequest, opts ...grpc.CallOption) (*DeleteLimitResponse, error)
 	// Ends paces, open circuit breakers and ejections, in all namespaces. A new streak of failures opens a circuit again.
-	// Needs cluster level 7. Since 0.7.0.
 	CloseCircuits(ctx context.Context, in *CloseCircuitsRequest, opts ...grpc.CallOption) (*CloseCircuitsResponse, error)
 }
 
@@ -109,7 +108,6 @@ type LimitServiceServer interface {
 	// Deletes a limit. Safe to repeat.
 	DeleteLimit(context.Context, *DeleteLimitRequest) (*DeleteLimitResponse, error)
 	// Ends paces, open circuit breakers and ejections, in all namespaces. A new streak of failures opens a circuit again.
-	// Needs cluster level 7. Since 0.7.0.
 	CloseCircuits(context.Context, *CloseCircuitsRequest) (*CloseCircuitsResponse, error)
 	mustEmbedUnimplementedLimitServiceServer()
 }

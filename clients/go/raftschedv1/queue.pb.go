@@ -976,10 +976,10 @@ type GetDemandResponse struct {
 	Leasable uint32 `protobuf:"varint,3,opt,name=leasable,proto3" json:"leasable,omitempty"`
 	Index    uint64 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
 	// Set while a node is overloaded, and for 30 s afterwards: an estimate of the slots that the queues' workers have
-	// now, and at least 1. Since 0.5.0.
+	// now, and at least 1.
 	OverloadCap *uint32 `protobuf:"varint,5,opt,name=overload_cap,json=overloadCap,proto3,oneof" json:"overload_cap,omitempty"`
 	// The mean number of slots that were busy in the last 5 to 15 minutes, rounded up to at least 1. A queue that is
-	// paused, or has been idle for 5 minutes, does not count, so this is 0 if all are. Since 0.6.0.
+	// paused, or has been idle for 5 minutes, does not count, so this is 0 if all are.
 	Recent        uint32 `protobuf:"varint,6,opt,name=recent,proto3" json:"recent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -42,13 +42,12 @@ type QueueServiceClient interface {
 	ListQueues(ctx context.Context, in *ListQueuesRequest, opts ...grpc.CallOption) (*ListQueuesResponse, error)
 	// Returns a queue's status. Fails with NOT_FOUND if nothing refers to the queue.
 	GetQueue(ctx context.Context, in *GetQueueRequest, opts ...grpc.CallOption) (*GetQueueResponse, error)
-	// Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs cluster level 3. Since
-	// 0.3.0.
+	// Returns a queue's successes, failures, waits and durations of the last 24 hours.
 	GetQueueHistory(ctx context.Context, in *GetQueueHistoryRequest, opts ...grpc.CallOption) (*GetQueueHistoryResponse, error)
-	// Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s. Since 0.3.0.
+	// Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s.
 	GetQueueOutlook(ctx context.Context, in *GetQueueOutlookRequest, opts ...grpc.CallOption) (*GetQueueOutlookResponse, error)
-	// Returns how many executions of some queues could run now, for an autoscaler. A queue that does not exist counts
-	// as empty. Since 0.4.0.
+	// Returns how many executions of some queues could run now, for an autoscaler. A queue that does not exist counts as
+	// empty.
 	GetDemand(ctx context.Context, in *GetDemandRequest, opts ...grpc.CallOption) (*GetDemandResponse, error)
 	// Stops leasing from a queue. Its jobs still fire, and leased executions continue. Safe to repeat; a new note
 	// replaces the old note. Fails with NOT_FOUND if nothing refers to the queue.
@@ -57,11 +56,11 @@ type QueueServiceClient interface {
 	ResumeQueue(ctx context.Context, in *ResumeQueueRequest, opts ...grpc.CallOption) (*ResumeQueueResponse, error)
 	// Lists the connected workers in order of session. A page may be short and still have a next_page_token.
 	ListWorkers(ctx context.Context, in *ListWorkersRequest, opts ...grpc.CallOption) (*ListWorkersResponse, error)
-	// Says whether hosts can run their jobs. A host is the queue of a machine's shell worker. Since 0.7.0.
+	// Says whether hosts can run their jobs. A host is the queue of a machine's shell worker.
 	ListHosts(ctx context.Context, in *ListHostsRequest, opts ...grpc.CallOption) (*ListHostsResponse, error)
 	// Lists each handler's rate, failures, waits and run times, beside those of the day before. Attempts are recorded
 	// some seconds after their end. With thousands of handlers, a read that is not linearizable may be about a minute
-	// older. The order can change between two pages. Needs cluster level 6. Since 0.6.0.
+	// older. The order can change between two pages.
 	ListHandlerStats(ctx context.Context, in *ListHandlerStatsRequest, opts ...grpc.CallOption) (*ListHandlerStatsResponse, error)
 }
 
@@ -184,13 +183,12 @@ type QueueServiceServer interface {
 	ListQueues(context.Context, *ListQueuesRequest) (*ListQueuesResponse, error)
 	// Returns a queue's status. Fails with NOT_FOUND if nothing refers to the queue.
 	GetQueue(context.Context, *GetQueueRequest) (*GetQueueResponse, error)
-	// Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs cluster level 3. Since
-	// 0.3.0.
+	// Returns a queue's successes, failures, waits and durations of the last 24 hours.
 	GetQueueHistory(context.Context, *GetQueueHistoryRequest) (*GetQueueHistoryResponse, error)
-	// Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s. Since 0.3.0.
+	// Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s.
 	GetQueueOutlook(context.Context, *GetQueueOutlookRequest) (*GetQueueOutlookResponse, error)
-	// Returns how many executions of some queues could run now, for an autoscaler. A queue that does not exist counts
-	// as empty. Since 0.4.0.
+	// Returns how many executions of some queues could run now, for an autoscaler. A queue that does not exist counts as
+	// empty.
 	GetDemand(context.Context, *GetDemandRequest) (*GetDemandResponse, error)
 	// Stops leasing from a queue. Its jobs still fire, and leased executions continue. Safe to repeat; a new note
 	// replaces the old note. Fails with NOT_FOUND if nothing refers to the queue.
@@ -199,11 +197,11 @@ type QueueServiceServer interface {
 	ResumeQueue(context.Context, *ResumeQueueRequest) (*ResumeQueueResponse, error)
 	// Lists the connected workers in order of session. A page may be short and still have a next_page_token.
 	ListWorkers(context.Context, *ListWorkersRequest) (*ListWorkersResponse, error)
-	// Says whether hosts can run their jobs. A host is the queue of a machine's shell worker. Since 0.7.0.
+	// Says whether hosts can run their jobs. A host is the queue of a machine's shell worker.
 	ListHosts(context.Context, *ListHostsRequest) (*ListHostsResponse, error)
 	// Lists each handler's rate, failures, waits and run times, beside those of the day before. Attempts are recorded
 	// some seconds after their end. With thousands of handlers, a read that is not linearizable may be about a minute
-	// older. The order can change between two pages. Needs cluster level 6. Since 0.6.0.
+	// older. The order can change between two pages.
 	ListHandlerStats(context.Context, *ListHandlerStatsRequest) (*ListHandlerStatsResponse, error)
 	mustEmbedUnimplementedQueueServiceServer()
 }

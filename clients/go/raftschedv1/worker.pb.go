@@ -447,12 +447,12 @@ type WorkerMessage_Receipt struct {
 }
 
 type WorkerMessage_Exchange struct {
-	// Only after a Welcome with `uses_exchanges`. Since 0.5.0.
+	// Only after a Welcome with `uses_exchanges`.
 	Exchange *WorkerExchange `protobuf:"bytes,11,opt,name=exchange,proto3,oneof"`
 }
 
 type WorkerMessage_Fragment struct {
-	// Both only after a Welcome with `uses_fragments`. Since 0.5.0.
+	// Both only after a Welcome with `uses_fragments`.
 	Fragment *Fragment `protobuf:"bytes,12,opt,name=fragment,proto3,oneof"`
 }
 
@@ -461,12 +461,12 @@ type WorkerMessage_FragmentReceipt struct {
 }
 
 type WorkerMessage_OutputChunk struct {
-	// Responds to an OutputRequest. Since 0.6.0.
+	// Responds to an OutputRequest.
 	OutputChunk *OutputChunk `protobuf:"bytes,14,opt,name=output_chunk,json=outputChunk,proto3,oneof"`
 }
 
 type WorkerMessage_ClaimStarts struct {
-	// Only for leases with `allows_start_claims`. Since 0.6.0.
+	// Only for leases with `allows_start_claims`.
 	ClaimStarts *ClaimStarts `protobuf:"bytes,15,opt,name=claim_starts,json=claimStarts,proto3,oneof"`
 }
 
@@ -693,12 +693,12 @@ type ServerMessage_SessionLost struct {
 }
 
 type ServerMessage_Exchange struct {
-	// After a Welcome with `uses_exchanges`, all further messages have this form. Since 0.5.0.
+	// After a Welcome with `uses_exchanges`, all further messages have this form.
 	Exchange *NodeExchange `protobuf:"bytes,8,opt,name=exchange,proto3,oneof"`
 }
 
 type ServerMessage_Fragment struct {
-	// Both only after a Hello with `uses_fragments`. Since 0.5.0.
+	// Both only after a Hello with `uses_fragments`.
 	Fragment *Fragment `protobuf:"bytes,9,opt,name=fragment,proto3,oneof"`
 }
 
@@ -707,7 +707,7 @@ type ServerMessage_FragmentReceipt struct {
 }
 
 type ServerMessage_OutputRequest struct {
-	// Only after a Hello with `serves_output`. Since 0.6.0.
+	// Only after a Hello with `serves_output`.
 	OutputRequest *OutputRequest `protobuf:"bytes,11,opt,name=output_request,json=outputRequest,proto3,oneof"`
 }
 
@@ -952,39 +952,38 @@ type Hello struct {
 	Worker string `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
 	// 0 opens a new session. Any other value joins the session that another stream of this worker opened.
 	Session uint64 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"`
-	// 1–64 queues. From cluster level 5 on, the list of a later stream replaces the session's queues.
+	// 1–64 queues. The list of a later stream replaces the session's queues.
 	Queues []string `protobuf:"bytes,3,rep,name=queues,proto3" json:"queues,omitempty"`
 	// When joining a session: the cluster_id from the Welcome that opened it. A node of another cluster refuses the
 	// stream.
 	ClusterId string `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// The worker's handlers, up to 10,000. The session is leased only executions for these handlers; an empty list means
-	// any handler. A later stream of the session may add handlers. A cluster at level 1 ignores the list, so report the
-	// executions that the worker cannot run with Failure.snooze.
+	// any handler. A later stream of the session may add handlers.
 	Handlers []string `protobuf:"bytes,5,rep,name=handlers,proto3" json:"handlers,omitempty"`
 	// True if the worker honours LeaseBatch.wants_receipt. The node then adapts the size of batches to the connection's
 	// bandwidth.
 	SendsReceipts bool `protobuf:"varint,6,opt,name=sends_receipts,json=sendsReceipts,proto3" json:"sends_receipts,omitempty"`
 	// True if the worker understands NodeExchange, LeaseBatch.known_kinds, LeaseBatch.tenants and
-	// CancelExecution.awaits_stop. Since 0.5.0.
+	// CancelExecution.awaits_stop.
 	UsesExchanges bool `protobuf:"varint,7,opt,name=uses_exchanges,json=usesExchanges,proto3" json:"uses_exchanges,omitempty"`
-	// Without it, the session is leased no payload above 256 KiB. Since 0.5.0.
+	// Without it, the session is leased no payload above 256 KiB.
 	AcceptsLargePayloads bool `protobuf:"varint,8,opt,name=accepts_large_payloads,json=acceptsLargePayloads,proto3" json:"accepts_large_payloads,omitempty"`
-	// True if the worker understands Fragment. A LeaseBatch with such a payload then arrives in fragments. Since 0.5.0.
+	// True if the worker understands Fragment. A LeaseBatch with such a payload then arrives in fragments.
 	UsesFragments bool `protobuf:"varint,9,opt,name=uses_fragments,json=usesFragments,proto3" json:"uses_fragments,omitempty"`
-	// Set it if some handlers can use only a part of the worker's slots. Ignored below cluster level 6. Since 0.6.0.
+	// Set it if some handlers can use only a part of the worker's slots.
 	SlotPool *SlotPool `protobuf:"bytes,20,opt,name=slot_pool,json=slotPool,proto3" json:"slot_pool,omitempty"`
 	// True if the worker claims the start of each execution whose JobKind has `at_most_once_grace_ms`. Otherwise the
-	// cluster must assume that such an execution has begun as soon as it is leased. Since 0.6.0.
+	// cluster must assume that such an execution has begun as soon as it is leased.
 	ClaimsStarts bool `protobuf:"varint,21,opt,name=claims_starts,json=claimsStarts,proto3" json:"claims_starts,omitempty"`
-	// True if the worker responds to OutputRequest. Since 0.6.0.
+	// True if the worker responds to OutputRequest.
 	ServesOutput bool `protobuf:"varint,22,opt,name=serves_output,json=servesOutput,proto3" json:"serves_output,omitempty"`
 	// If not 0, the grace time of the worker's RUNNING executions whose jobs lack one: they stay leased for this long
 	// after the session has expired, but for at most 7 days. Then they are lost, and leased again as usual. Its LEASED
-	// executions count as not begun. Ignored below cluster level 6. Since 0.6.0.
+	// executions count as not begun.
 	RunGraceMs uint64 `protobuf:"varint,23,opt,name=run_grace_ms,json=runGraceMs,proto3" json:"run_grace_ms,omitempty"`
 	// True for a stream that only renews a session whose other streams are not being read, because the worker's event
 	// loop is blocked. The node leases nothing through those streams until they send a message. This stream's heartbeats
-	// revoke no lease, and are answered with Renewed.unlisted. Earlier nodes ignore it. Since 1.0.0.
+	// revoke no lease, and are answered with Renewed.unlisted.
 	IsStandby     bool `protobuf:"varint,24,opt,name=is_standby,json=isStandby,proto3" json:"is_standby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1187,10 +1186,9 @@ type Welcome struct {
 	// Handlers that run longer than this are reported with Started.
 	StartedAfterMs uint32 `protobuf:"varint,5,opt,name=started_after_ms,json=startedAfterMs,proto3" json:"started_after_ms,omitempty"`
 	ClusterId      string `protobuf:"bytes,6,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// True if the Hello has offered exchanges, and this node supports them. Otherwise send each message alone. Since
-	// 0.5.0.
+	// True if the Hello has offered exchanges, and this node supports them. Otherwise send each message alone.
 	UsesExchanges bool `protobuf:"varint,7,opt,name=uses_exchanges,json=usesExchanges,proto3" json:"uses_exchanges,omitempty"`
-	// True if the Hello has offered fragments, and this node supports them. Since 0.5.0.
+	// True if the Hello has offered fragments, and this node supports them.
 	UsesFragments bool `protobuf:"varint,8,opt,name=uses_fragments,json=usesFragments,proto3" json:"uses_fragments,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1288,16 +1286,15 @@ type Credit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Total uint64                 `protobuf:"varint,1,opt,name=total,proto3" json:"total,omitempty"`
 	// Withdraws unused credit: the stream's total is lowered to `total`. A batch that is in flight may still exceed it.
-	// Nodes of 0.1.0 keep the higher total.
 	Withdraw bool `protobuf:"varint,2,opt,name=withdraw,proto3" json:"withdraw,omitempty"`
 	// How many executions, at the end of `total`, would have to wait for a slot. A node fills the free slots of all its
-	// workers before it lets any of them prefetch. Since 0.5.0.
+	// workers before it lets any of them prefetch.
 	Prefetch uint32 `protobuf:"varint,3,opt,name=prefetch,proto3" json:"prefetch,omitempty"`
 	// How many handlers the whole worker can run at once, or 0 while it is paused or draining. Without it, the node
-	// infers the number from the credit. Since 0.6.0.
+	// infers the number from the credit.
 	Slots *uint32 `protobuf:"varint,4,opt,name=slots,proto3,oneof" json:"slots,omitempty"`
 	// Like `total` and `prefetch`, but they count only the batches with `is_pooled`. Each Credit replaces both, even with
-	// lower values. Since 0.6.0.
+	// lower values.
 	PoolTotal     uint64 `protobuf:"varint,5,opt,name=pool_total,json=poolTotal,proto3" json:"pool_total,omitempty"`
 	PoolPrefetch  uint32 `protobuf:"varint,6,opt,name=pool_prefetch,json=poolPrefetch,proto3" json:"pool_prefetch,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1401,28 +1398,26 @@ type LeaseBatch struct {
 	// The trace contexts of the executions that were triggered, or whose job was created, by a call with a `traceparent`
 	// header.
 	Traces []*TraceContext `protobuf:"bytes,11,rep,name=traces,proto3" json:"traces,omitempty"`
-	// The last progress of earlier attempts, by execution id, for the executions that have any. Since 0.3.0.
+	// The last progress of earlier attempts, by execution id, for the executions that have any.
 	Progress map[uint64]*ProgressReport `protobuf:"bytes,12,rep,name=progress,proto3" json:"progress,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The batch's kinds are the first `known_kinds` kinds of the previous batch on this stream, followed by `kinds`. So
-	// each kind is usually sent once. Always 0 without Hello.uses_exchanges. Since 0.5.0.
+	// each kind is usually sent once. Always 0 without Hello.uses_exchanges.
 	KnownKinds uint32 `protobuf:"varint,13,opt,name=known_kinds,json=knownKinds,proto3" json:"known_kinds,omitempty"`
-	// Each execution's tenant. If it is empty, JobKind.tenant applies. Always empty without Hello.uses_exchanges. Since
-	// 0.5.0.
+	// Each execution's tenant. If it is empty, JobKind.tenant applies. Always empty without Hello.uses_exchanges.
 	Tenants []string `protobuf:"bytes,14,rep,name=tenants,proto3" json:"tenants,omitempty"`
-	// True if the cluster keeps journals under this lease; see docs/journal-protocol.md. Since 0.5.0.
+	// True if the cluster keeps journals under this lease; see docs/journal-protocol.md.
 	HasJournals bool `protobuf:"varint,15,opt,name=has_journals,json=hasJournals,proto3" json:"has_journals,omitempty"`
-	// The number of entries in each journal that is not empty, by execution id. Since 0.5.0.
+	// The number of entries in each journal that is not empty, by execution id.
 	JournalEntries map[uint64]uint32 `protobuf:"bytes,16,rep,name=journal_entries,json=journalEntries,proto3" json:"journal_entries,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// True if a result may have 4 MiB, as from cluster level 5 on. Otherwise the limit is 64 KiB. Since 0.5.0.
+	// Always true: a result may have 4 MiB.
 	AllowsLargeResults bool `protobuf:"varint,17,opt,name=allows_large_results,json=allowsLargeResults,proto3" json:"allows_large_results,omitempty"`
-	// True if the batch has used Credit.pool_total. Since 0.6.0.
+	// True if the batch has used Credit.pool_total.
 	IsPooled bool `protobuf:"varint,20,opt,name=is_pooled,json=isPooled,proto3" json:"is_pooled,omitempty"`
-	// True if the cluster stores all fields of a Note, and up to 1 MiB of output, as from cluster level 6 on. Otherwise
-	// send only `output`, and no checkpoints. Since 0.6.0.
+	// Always true: the cluster stores all fields of a Note, and up to 1 MiB of output.
 	KeepsLongOutput bool `protobuf:"varint,21,opt,name=keeps_long_output,json=keepsLongOutput,proto3" json:"keeps_long_output,omitempty"`
-	// True if the cluster understands ClaimStarts and Failure.cancels, as from cluster level 6 on. Since 0.6.0.
+	// Always true: the cluster understands ClaimStarts and Failure.cancels.
 	AllowsStartClaims bool `protobuf:"varint,22,opt,name=allows_start_claims,json=allowsStartClaims,proto3" json:"allows_start_claims,omitempty"`
-	// True if a step's result may have 1 MiB, as from cluster level 8 on. Otherwise the limit is 64 KiB. Since 1.0.0.
+	// Always true: a step's result may have 1 MiB.
 	AllowsLargeSteps bool `protobuf:"varint,23,opt,name=allows_large_steps,json=allowsLargeSteps,proto3" json:"allows_large_steps,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -1725,7 +1720,7 @@ type Upstreams struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	ExecutionId uint64                 `protobuf:"fixed64,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	Executions  []*UpstreamExecution   `protobuf:"bytes,2,rep,name=executions,proto3" json:"executions,omitempty"`
-	// The upstreams that never ran or have not ended; their execution_id is 0. Since 0.2.0.
+	// The upstreams that never ran or have not ended; their execution_id is 0.
 	Others        []*UpstreamExecution `protobuf:"bytes,3,rep,name=others,proto3" json:"others,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1785,12 +1780,11 @@ func (x *Upstreams) GetOthers() []*UpstreamExecution {
 type UpstreamExecution struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The upstream's name in its workflow; empty outside a workflow.
-	Node        string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	JobId       uint64 `protobuf:"fixed64,2,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
-	ExecutionId uint64 `protobuf:"fixed64,3,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
-	// Since 0.2.0.
-	State UpstreamState `protobuf:"varint,4,opt,name=state,proto3,enum=raftsched.v1.UpstreamState" json:"state,omitempty"`
-	// In the state FAILED: the dead letter's error, and its class. Since 0.4.0.
+	Node        string        `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	JobId       uint64        `protobuf:"fixed64,2,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
+	ExecutionId uint64        `protobuf:"fixed64,3,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	State       UpstreamState `protobuf:"varint,4,opt,name=state,proto3,enum=raftsched.v1.UpstreamState" json:"state,omitempty"`
+	// In the state FAILED: the dead letter's error, and its class.
 	Error         string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
 	ErrorClass    string `protobuf:"bytes,6,opt,name=error_class,json=errorClass,proto3" json:"error_class,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1881,7 +1875,7 @@ type JobKind struct {
 	RunTimeoutMs uint64 `protobuf:"varint,6,opt,name=run_timeout_ms,json=runTimeoutMs,proto3" json:"run_timeout_ms,omitempty"`
 	MaxAttempts  uint32 `protobuf:"varint,7,opt,name=max_attempts,json=maxAttempts,proto3" json:"max_attempts,omitempty"`
 	// If not 0, each attempt may start at most once. Claim its start with ClaimRequest.starts_attempt, and then keep its
-	// handler running until this long after the last renewed heartbeat was sent. Since 0.6.0.
+	// handler running until this long after the last renewed heartbeat was sent.
 	AtMostOnceGraceMs uint64 `protobuf:"varint,8,opt,name=at_most_once_grace_ms,json=atMostOnceGraceMs,proto3" json:"at_most_once_grace_ms,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -2082,7 +2076,7 @@ func (x *Started) GetStartedMs() int64 {
 }
 
 // Makes leased executions RUNNING, and records their starts. The node responds with a Confirm. Safe to repeat. Sent in
-// one exchange with the outcomes that it follows, it shares their Raft commit. Since 0.6.0.
+// one exchange with the outcomes that it follows, it shares their Raft commit.
 type ClaimStarts struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// See Ack.sequence.
@@ -2293,13 +2287,13 @@ type Heartbeat struct {
 	// operators.
 	Draining bool `protobuf:"varint,3,opt,name=draining,proto3" json:"draining,omitempty"`
 	// True while the worker's reports do not get through although its heartbeats do, and for two minutes after it has
-	// given some up. The cluster names the worker in its health, and prefers other workers. Since 0.7.0.
+	// given some up. The cluster names the worker in its health, and prefers other workers.
 	IsStalled bool `protobuf:"varint,4,opt,name=is_stalled,json=isStalled,proto3" json:"is_stalled,omitempty"`
 	// A fault of the worker's own configuration that an operator should fix, or empty. The cluster shows the first 300
-	// characters in its health. Since 0.7.0.
+	// characters in its health.
 	Warning string `protobuf:"bytes,5,opt,name=warning,proto3" json:"warning,omitempty"`
 	// True if leases may wait unread in the worker's streams, because its event loop has just been blocked. This
-	// heartbeat then revokes no lease. Earlier nodes ignore it. Since 1.0.0.
+	// heartbeat then revokes no lease.
 	HasUnread     bool `protobuf:"varint,6,opt,name=has_unread,json=hasUnread,proto3" json:"has_unread,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2382,8 +2376,7 @@ func (x *Heartbeat) GetHasUnread() bool {
 type Renewed struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Sequence uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	// Only after a Hello with `is_standby`: the session's leases that the heartbeat did not list, up to 5,000
-	// executions. Since 1.0.0.
+	// Only after a Hello with `is_standby`: the session's leases that the heartbeat did not list, up to 5,000 executions.
 	Unlisted      []*LeasedExecutions `protobuf:"bytes,2,rep,name=unlisted,proto3" json:"unlisted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2504,10 +2497,10 @@ type Completed struct {
 	// Times by the worker's clock. Both columns need one value for each execution.
 	StartedMs []int64 `protobuf:"varint,3,rep,packed,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"`
 	EndedMs   []int64 `protobuf:"varint,4,rep,packed,name=ended_ms,json=endedMs,proto3" json:"ended_ms,omitempty"`
-	// Empty if no handler returned a result; otherwise one for each execution. A result above the limit fails its execution
-	// permanently, with the class "raftsched.ResultTooLarge". Nodes of 0.1.0 end the stream instead.
+	// Empty if no handler returned a result; otherwise one for each execution. A result above the limit fails its
+	// execution permanently, with the class "raftsched.ResultTooLarge".
 	Results [][]byte `protobuf:"bytes,5,rep,name=results,proto3" json:"results,omitempty"`
-	// Empty, or one for each of `results`. Stored from cluster level 4 on; earlier nodes ignore it. Since 0.4.0.
+	// Empty, or one for each of `results`.
 	ResultEncodings []ResultEncoding `protobuf:"varint,6,rep,packed,name=result_encodings,json=resultEncodings,proto3,enum=raftsched.v1.ResultEncoding" json:"result_encodings,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -2592,7 +2585,7 @@ type Fail struct {
 	Failures []*Failure `protobuf:"bytes,2,rep,name=failures,proto3" json:"failures,omitempty"`
 	// Output and progress, which are stored before the attempts end.
 	Notes []*Note `protobuf:"bytes,3,rep,name=notes,proto3" json:"notes,omitempty"`
-	// Asks for Confirm.dead_letters. Since 0.3.0.
+	// Asks for Confirm.dead_letters.
 	WantsDeadLetters bool `protobuf:"varint,4,opt,name=wants_dead_letters,json=wantsDeadLetters,proto3" json:"wants_dead_letters,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -2677,15 +2670,14 @@ type Failure struct {
 	Snooze bool `protobuf:"varint,9,opt,name=snooze,proto3" json:"snooze,omitempty"`
 	// The classes that error_class derives from, nearest first: up to 15, of up to 200 characters.
 	ErrorBases []string `protobuf:"bytes,10,rep,name=error_bases,json=errorBases,proto3" json:"error_bases,omitempty"`
-	// The handler is past its run timeout, but has not stopped. From cluster level 6 on, it keeps its place in limits and
-	// keys. List the token in heartbeats, and send a Release once the handler has ended and this failure is confirmed.
-	// Since 0.6.0.
+	// The handler is past its run timeout, but has not stopped. It keeps its place in limits and keys. List the token in
+	// heartbeats, and send a Release once the handler has ended and this failure is confirmed.
 	StillRuns bool `protobuf:"varint,11,opt,name=still_runs,json=stillRuns,proto3" json:"still_runs,omitempty"`
 	// The work is no longer wanted, so the execution is cancelled instead of becoming a dead letter. Needs `permanent`,
-	// and LeaseBatch.allows_start_claims. Ignored for an execution with children. Since 0.6.0.
+	// and LeaseBatch.allows_start_claims. Ignored for an execution with children.
 	//
-	// With `retry_after_ms`, the worker has sent the retry as another job. From cluster level 7 on, the execution then
-	// stays FAILED for that long before it is cancelled.
+	// With `retry_after_ms`, the worker has sent the retry as another job. The execution then stays FAILED for that long
+	// before it is cancelled.
 	Cancels       bool `protobuf:"varint,12,opt,name=cancels,proto3" json:"cancels,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2805,7 +2797,7 @@ func (x *Failure) GetCancels() bool {
 	return false
 }
 
-// The output or progress of one attempt. A cluster below level 3 ignores it. Since 0.3.0.
+// The output or progress of one attempt.
 type Note struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Token       uint64                 `protobuf:"fixed64,1,opt,name=token,proto3" json:"token,omitempty"`
@@ -2816,7 +2808,7 @@ type Note struct {
 	// Accepted only while the lease is valid. Send at most one report per second for an execution, and send the final
 	// report together with the outcome.
 	Progress *ProgressReport `protobuf:"bytes,4,opt,name=progress,proto3" json:"progress,omitempty"`
-	// The further fields need LeaseBatch.keeps_long_output. Since 0.6.0.
+	// The further fields need LeaseBatch.keeps_long_output.
 	//
 	// The attempt's whole output is `output_head`, then `omitted_bytes` that the worker has dropped, then `output`. The
 	// two texts may have 1 MiB together; the node cuts more out of their middle.
@@ -2824,7 +2816,7 @@ type Note struct {
 	OmittedBytes uint64     `protobuf:"varint,6,opt,name=omitted_bytes,json=omittedBytes,proto3" json:"omitted_bytes,omitempty"`
 	OutputKind   OutputKind `protobuf:"varint,7,opt,name=output_kind,json=outputKind,proto3,enum=raftsched.v1.OutputKind" json:"output_kind,omitempty"`
 	// Only for a shell command that is about to be reported as a success: what it has written to standard error, of which
-	// the first 300 characters are kept. It raises the alert STANDARD_ERROR. Ignored below level 7. Since 0.7.0.
+	// the first 300 characters are kept. It raises the alert STANDARD_ERROR.
 	Warning       string `protobuf:"bytes,8,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2916,7 +2908,7 @@ func (x *Note) GetWarning() string {
 	return ""
 }
 
-// Asks for an attempt's output, because somebody is watching it. The node asks again for more. Since 0.6.0.
+// Asks for an attempt's output, because somebody is watching it. The node asks again for more.
 type OutputRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The OutputChunk repeats this number.
@@ -3180,9 +3172,9 @@ type Confirm struct {
 	Retry bool `protobuf:"varint,3,opt,name=retry,proto3" json:"retry,omitempty"`
 	// Only if Fail.wants_dead_letters was set: the executions in the Fail that are now dead letters, provided that the
 	// Fail named their last lease. They are listed even if an earlier copy of the message or a run timeout ended the
-	// attempt. Since 0.3.0.
+	// attempt.
 	DeadLetters []*LeasedExecutions `protobuf:"bytes,4,rep,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
-	// For a ClaimStarts: one outcome for each claim, or none if the claims were deferred. Since 0.6.0.
+	// For a ClaimStarts: one outcome for each claim, or none if the claims were deferred.
 	Starts        []*StartOutcome `protobuf:"bytes,5,rep,name=starts,proto3" json:"starts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3262,8 +3254,8 @@ type CancelExecution struct {
 	// stop the handler. Both kinds of message may arrive more than once.
 	Question uint64       `protobuf:"varint,3,opt,name=question,proto3" json:"question,omitempty"`
 	Reason   CancelReason `protobuf:"varint,4,opt,name=reason,proto3,enum=raftsched.v1.CancelReason" json:"reason,omitempty"`
-	// The lease has ended, but the handler keeps its place in limits and keys until it has stopped. List the token
-	// in heartbeats until then. Afterwards, send a Release if the reason calls for no other report. Since 0.5.0.
+	// The lease has ended, but the handler keeps its place in limits and keys until it has stopped. List the token in
+	// heartbeats until then. Afterwards, send a Release if the reason calls for no other report.
 	AwaitsStop    bool `protobuf:"varint,5,opt,name=awaits_stop,json=awaitsStop,proto3" json:"awaits_stop,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3338,7 +3330,7 @@ type CancelAnswer struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Question uint64                 `protobuf:"varint,1,opt,name=question,proto3" json:"question,omitempty"`
 	// If false, the worker has dropped the execution and will not begin it under this token, even if its batch arrives
-	// later. If the cancel then fails, the node releases the lease after 5 s. Nodes of 0.1.0 wait for a Release instead.
+	// later. If the cancel then fails, the node releases the lease after 5 s.
 	Begun         bool `protobuf:"varint,2,opt,name=begun,proto3" json:"begun,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3437,7 +3429,7 @@ type Goodbye struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// True if the cluster has confirmed an outcome for every execution that the worker has begun in this session, except
 	// those whose leases the cluster has ended. The remaining executions are then released instead, such as those of a
-	// LeaseBatch that is still on its way. Ignored below cluster level 4. Since 0.4.0.
+	// LeaseBatch that is still on its way.
 	AllReported   bool `protobuf:"varint,1,opt,name=all_reported,json=allReported,proto3" json:"all_reported,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -26,8 +26,7 @@ if _version_not_supported:
 
 
 class AccessServiceStub(object):
-    """Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need
-    cluster level 3. Since 0.3.0.
+    """Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN".
     """
 
     def __init__(self, channel):
@@ -69,8 +68,7 @@ class AccessServiceStub(object):
 
 
 class AccessServiceServicer(object):
-    """Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need
-    cluster level 3. Since 0.3.0.
+    """Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN".
     """
 
     def CreateGrant(self, request, context):
@@ -158,8 +156,7 @@ def add_AccessServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class AccessService(object):
-    """Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need
-    cluster level 3. Since 0.3.0.
+    """Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN".
     """
 
     @staticmethod

@@ -27,9 +27,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class AccessServiceStub:
-    """Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need
-    cluster level 3. Since 0.3.0.
-    """
+    """Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN"."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -52,9 +50,7 @@ class AccessServiceStub:
 
 @_typing.type_check_only
 class AccessServiceAsyncStub(AccessServiceStub):
-    """Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need
-    cluster level 3. Since 0.3.0.
-    """
+    """Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN"."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     CreateGrant: _aio.UnaryUnaryMultiCallable[_access_pb2.CreateGrantRequest, _access_pb2.CreateGrantResponse]  # type: ignore[assignment]
@@ -73,9 +69,7 @@ class AccessServiceAsyncStub(AccessServiceStub):
     """Lists the callers that this node has refused, or would have refused, since its start."""
 
 class AccessServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN". Changes need
-    cluster level 3. Since 0.3.0.
-    """
+    """Manages tokens and roles. A caller sends its token in the metadata "authorization", as "Bearer TOKEN"."""
 
     @_abc_1.abstractmethod
     def CreateGrant(

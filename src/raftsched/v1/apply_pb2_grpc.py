@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class ApplyServiceStub(object):
-    """Creates or updates jobs, workflows, calendars and limits by name. Since 0.2.0.
+    """Creates or updates jobs, workflows, calendars and limits by name.
 
     A request describes the whole resource: settings that it omits return to their defaults. A resource that already
     matches the request is not changed. Any number of callers may send the same request concurrently, and one of them
@@ -77,7 +77,7 @@ class ApplyServiceStub(object):
 
 
 class ApplyServiceServicer(object):
-    """Creates or updates jobs, workflows, calendars and limits by name. Since 0.2.0.
+    """Creates or updates jobs, workflows, calendars and limits by name.
 
     A request describes the whole resource: settings that it omits return to their defaults. A resource that already
     matches the request is not changed. Any number of callers may send the same request concurrently, and one of them
@@ -125,7 +125,7 @@ class ApplyServiceServicer(object):
 
     def SyncSchedules(self, request, context):
         """Declares the tasks of a worker's session, and brings the jobs of their schedules in line with the running workers;
-        see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat. Since 0.5.0.
+        see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -133,7 +133,7 @@ class ApplyServiceServicer(object):
 
     def ReportSchedules(self, request, context):
         """Says why a worker could not register its schedules. GetHealth shows each of them until it is registered, or the
-        worker's session ends. The call changes no job. Safe to repeat. Since 0.5.0.
+        worker's session ends. The call changes no job. Safe to repeat.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -186,7 +186,7 @@ def add_ApplyServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class ApplyService(object):
-    """Creates or updates jobs, workflows, calendars and limits by name. Since 0.2.0.
+    """Creates or updates jobs, workflows, calendars and limits by name.
 
     A request describes the whole resource: settings that it omits return to their defaults. A resource that already
     matches the request is not changed. Any number of callers may send the same request concurrently, and one of them

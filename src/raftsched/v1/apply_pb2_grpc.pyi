@@ -27,7 +27,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class ApplyServiceStub:
-    """Creates or updates jobs, workflows, calendars and limits by name. Since 0.2.0.
+    """Creates or updates jobs, workflows, calendars and limits by name.
 
     A request describes the whole resource: settings that it omits return to their defaults. A resource that already
     matches the request is not changed. Any number of callers may send the same request concurrently, and one of them
@@ -57,16 +57,16 @@ class ApplyServiceStub:
     """
     SyncSchedules: _grpc.UnaryUnaryMultiCallable[_apply_pb2.SyncSchedulesRequest, _apply_pb2.SyncSchedulesResponse]
     """Declares the tasks of a worker's session, and brings the jobs of their schedules in line with the running workers;
-    see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat. Since 0.5.0.
+    see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat.
     """
     ReportSchedules: _grpc.UnaryUnaryMultiCallable[_apply_pb2.ReportSchedulesRequest, _apply_pb2.ReportSchedulesResponse]
     """Says why a worker could not register its schedules. GetHealth shows each of them until it is registered, or the
-    worker's session ends. The call changes no job. Safe to repeat. Since 0.5.0.
+    worker's session ends. The call changes no job. Safe to repeat.
     """
 
 @_typing.type_check_only
 class ApplyServiceAsyncStub(ApplyServiceStub):
-    """Creates or updates jobs, workflows, calendars and limits by name. Since 0.2.0.
+    """Creates or updates jobs, workflows, calendars and limits by name.
 
     A request describes the whole resource: settings that it omits return to their defaults. A resource that already
     matches the request is not changed. Any number of callers may send the same request concurrently, and one of them
@@ -93,15 +93,15 @@ class ApplyServiceAsyncStub(ApplyServiceStub):
     """
     SyncSchedules: _aio.UnaryUnaryMultiCallable[_apply_pb2.SyncSchedulesRequest, _apply_pb2.SyncSchedulesResponse]  # type: ignore[assignment]
     """Declares the tasks of a worker's session, and brings the jobs of their schedules in line with the running workers;
-    see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat. Since 0.5.0.
+    see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat.
     """
     ReportSchedules: _aio.UnaryUnaryMultiCallable[_apply_pb2.ReportSchedulesRequest, _apply_pb2.ReportSchedulesResponse]  # type: ignore[assignment]
     """Says why a worker could not register its schedules. GetHealth shows each of them until it is registered, or the
-    worker's session ends. The call changes no job. Safe to repeat. Since 0.5.0.
+    worker's session ends. The call changes no job. Safe to repeat.
     """
 
 class ApplyServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Creates or updates jobs, workflows, calendars and limits by name. Since 0.2.0.
+    """Creates or updates jobs, workflows, calendars and limits by name.
 
     A request describes the whole resource: settings that it omits return to their defaults. A resource that already
     matches the request is not changed. Any number of callers may send the same request concurrently, and one of them
@@ -162,7 +162,7 @@ class ApplyServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_apply_pb2.SyncSchedulesResponse, _abc.Awaitable[_apply_pb2.SyncSchedulesResponse]]:
         """Declares the tasks of a worker's session, and brings the jobs of their schedules in line with the running workers;
-        see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat. Since 0.5.0.
+        see docs/tasks.md#schedules. A worker calls it every few seconds. Safe to repeat.
         """
 
     @_abc_1.abstractmethod
@@ -172,7 +172,7 @@ class ApplyServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_apply_pb2.ReportSchedulesResponse, _abc.Awaitable[_apply_pb2.ReportSchedulesResponse]]:
         """Says why a worker could not register its schedules. GetHealth shows each of them until it is registered, or the
-        worker's session ends. The call changes no job. Safe to repeat. Since 0.5.0.
+        worker's session ends. The call changes no job. Safe to repeat.
         """
 
 def add_ApplyServiceServicer_to_server(servicer: ApplyServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -1,6 +1,6 @@
 # Generated from raftsched/v1/audit.proto by proto/generate.py. DO NOT EDIT!
 COMMENTS = {
-    'raftsched.v1.AuditService': 'The audit trail has one record for each call that changed something, from cluster level 2 on. Refused calls, repeated calls and the work of nodes and workers leave no record.',
+    'raftsched.v1.AuditService': 'The audit trail has one record for each call that changed something. Refused calls, repeated calls and the work of nodes and workers leave no record.',
     'raftsched.v1.AuditService.ListAuditRecords': 'Lists records, newest first. A page may be short or empty and still have a next_page_token.',
     'raftsched.v1.Caller': 'The origin of a call. A client states its name in the metadata "raftsched-caller", as percent-encoded UTF-8.',
     'raftsched.v1.Caller.name': "The caller's name; empty for an anonymous caller. The next field says how the name was authenticated.",
@@ -11,7 +11,7 @@ COMMENTS = {
     'raftsched.v1.CallerProof.CALLER_PROOF_STATED': 'The client has only stated the name. It is not verified.',
     'raftsched.v1.CallerProof.CALLER_PROOF_CERTIFICATE': "The name is the subject of the client's certificate.",
     'raftsched.v1.CallerProof.CALLER_PROOF_TOKEN': "The name is the name of the caller's token.",
-    'raftsched.v1.CallerProof.CALLER_PROOF_PROXY': 'The name is a user name that a trusted proxy has sent. Since 0.3.0.',
+    'raftsched.v1.CallerProof.CALLER_PROOF_PROXY': 'The name is a user name that a trusted proxy has sent.',
     'raftsched.v1.AuditRecord.id': 'Later records have larger ids.',
     'raftsched.v1.AuditRecord.action': 'The kind of resource and the action, such as "job.pause" or "limit.put".',
     'raftsched.v1.AuditRecord.namespace': 'The namespace and name of the changed resource at that time, if it has them.',
@@ -27,6 +27,6 @@ COMMENTS = {
     'raftsched.v1.AuditFilter.caller': 'A caller\'s name or stated name. "ann" also finds "ann@host" and "CN=ann,O=Shop".',
     'raftsched.v1.AuditFilter.action': 'An action such as "job.pause", or its words in any order and case, as in "Pause job". Fewer words, such as "job" or "pause", match every action that has them.',
     'raftsched.v1.AuditFilter.start': 'The range includes start and excludes end.',
-    'raftsched.v1.AuditFilter.exclude_creates': 'Omits what applications do in great numbers: the action "job.create", and all changes of named schedules. Since 2.0.0.',
+    'raftsched.v1.AuditFilter.exclude_creates': 'Omits what applications do in great numbers: the action "job.create", and all changes of named schedules.',
     'raftsched.v1.ListAuditRecordsResponse.searched_to': 'The time of the oldest record that was scanned; set together with next_page_token.',
 }

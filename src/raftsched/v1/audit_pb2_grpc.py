@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class AuditServiceStub(object):
-    """The audit trail has one record for each call that changed something, from cluster level 2 on. Refused calls, repeated
-    calls and the work of nodes and workers leave no record.
+    """The audit trail has one record for each call that changed something. Refused calls, repeated calls and the work of
+    nodes and workers leave no record.
     """
 
     def __init__(self, channel):
@@ -44,8 +44,8 @@ class AuditServiceStub(object):
 
 
 class AuditServiceServicer(object):
-    """The audit trail has one record for each call that changed something, from cluster level 2 on. Refused calls, repeated
-    calls and the work of nodes and workers leave no record.
+    """The audit trail has one record for each call that changed something. Refused calls, repeated calls and the work of
+    nodes and workers leave no record.
     """
 
     def ListAuditRecords(self, request, context):
@@ -72,8 +72,8 @@ def add_AuditServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class AuditService(object):
-    """The audit trail has one record for each call that changed something, from cluster level 2 on. Refused calls, repeated
-    calls and the work of nodes and workers leave no record.
+    """The audit trail has one record for each call that changed something. Refused calls, repeated calls and the work of
+    nodes and workers leave no record.
     """
 
     @staticmethod

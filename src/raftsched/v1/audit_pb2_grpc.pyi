@@ -27,8 +27,8 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class AuditServiceStub:
-    """The audit trail has one record for each call that changed something, from cluster level 2 on. Refused calls, repeated
-    calls and the work of nodes and workers leave no record.
+    """The audit trail has one record for each call that changed something. Refused calls, repeated calls and the work of
+    nodes and workers leave no record.
     """
 
     @_typing.overload
@@ -40,8 +40,8 @@ class AuditServiceStub:
 
 @_typing.type_check_only
 class AuditServiceAsyncStub(AuditServiceStub):
-    """The audit trail has one record for each call that changed something, from cluster level 2 on. Refused calls, repeated
-    calls and the work of nodes and workers leave no record.
+    """The audit trail has one record for each call that changed something. Refused calls, repeated calls and the work of
+    nodes and workers leave no record.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -49,8 +49,8 @@ class AuditServiceAsyncStub(AuditServiceStub):
     """Lists records, newest first. A page may be short or empty and still have a next_page_token."""
 
 class AuditServiceServicer(metaclass=_abc_1.ABCMeta):
-    """The audit trail has one record for each call that changed something, from cluster level 2 on. Refused calls, repeated
-    calls and the work of nodes and workers leave no record.
+    """The audit trail has one record for each call that changed something. Refused calls, repeated calls and the work of
+    nodes and workers leave no record.
     """
 
     @_abc_1.abstractmethod

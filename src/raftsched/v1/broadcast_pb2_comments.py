@@ -1,6 +1,6 @@
 # Generated from raftsched/v1/broadcast.proto by proto/generate.py. DO NOT EDIT!
 COMMENTS = {
-    'raftsched.v1.BroadcastService': 'Broadcasts are best-effort messages to everyone who polls a topic. They pass neither the Raft log nor the store: each node keeps them in memory for a minute at most. They need no quorum, but cluster level 5.',
+    'raftsched.v1.BroadcastService': 'Broadcasts are best-effort messages to everyone who polls a topic. They pass neither the Raft log nor the store: each node keeps them in memory for a minute at most. They need no quorum.',
     'raftsched.v1.BroadcastService.PublishBroadcasts': 'Publishes messages. It returns before other nodes have them.',
     'raftsched.v1.BroadcastService.ReceiveBroadcasts': 'A long poll for the messages after a cursor. Messages that were published through one node keep their order.',
     'raftsched.v1.Broadcast.topic': '1–200 characters. Topics are compared exactly, and need not be created.',

@@ -27,7 +27,7 @@ if _version_not_supported:
 
 class BroadcastServiceStub(object):
     """Broadcasts are best-effort messages to everyone who polls a topic. They pass neither the Raft log nor the store: each
-    node keeps them in memory for a minute at most. They need no quorum, but cluster level 5.
+    node keeps them in memory for a minute at most. They need no quorum.
     """
 
     def __init__(self, channel):
@@ -50,7 +50,7 @@ class BroadcastServiceStub(object):
 
 class BroadcastServiceServicer(object):
     """Broadcasts are best-effort messages to everyone who polls a topic. They pass neither the Raft log nor the store: each
-    node keeps them in memory for a minute at most. They need no quorum, but cluster level 5.
+    node keeps them in memory for a minute at most. They need no quorum.
     """
 
     def PublishBroadcasts(self, request, context):
@@ -90,7 +90,7 @@ def add_BroadcastServiceServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class BroadcastService(object):
     """Broadcasts are best-effort messages to everyone who polls a topic. They pass neither the Raft log nor the store: each
-    node keeps them in memory for a minute at most. They need no quorum, but cluster level 5.
+    node keeps them in memory for a minute at most. They need no quorum.
     """
 
     @staticmethod

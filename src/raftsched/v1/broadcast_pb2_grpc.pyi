@@ -28,7 +28,7 @@ GRPC_VERSION: str
 
 class BroadcastServiceStub:
     """Broadcasts are best-effort messages to everyone who polls a topic. They pass neither the Raft log nor the store: each
-    node keeps them in memory for a minute at most. They need no quorum, but cluster level 5.
+    node keeps them in memory for a minute at most. They need no quorum.
     """
 
     @_typing.overload
@@ -43,7 +43,7 @@ class BroadcastServiceStub:
 @_typing.type_check_only
 class BroadcastServiceAsyncStub(BroadcastServiceStub):
     """Broadcasts are best-effort messages to everyone who polls a topic. They pass neither the Raft log nor the store: each
-    node keeps them in memory for a minute at most. They need no quorum, but cluster level 5.
+    node keeps them in memory for a minute at most. They need no quorum.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -54,7 +54,7 @@ class BroadcastServiceAsyncStub(BroadcastServiceStub):
 
 class BroadcastServiceServicer(metaclass=_abc_1.ABCMeta):
     """Broadcasts are best-effort messages to everyone who polls a topic. They pass neither the Raft log nor the store: each
-    node keeps them in memory for a minute at most. They need no quorum, but cluster level 5.
+    node keeps them in memory for a minute at most. They need no quorum.
     """
 
     @_abc_1.abstractmethod

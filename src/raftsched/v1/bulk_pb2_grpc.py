@@ -27,8 +27,7 @@ if _version_not_supported:
 
 class BulkServiceStub(object):
     """A bulk action applies one operation to every job or execution that matches a filter. The cluster processes the
-    matches in small steps, interleaved with its other work, and continues after a change of leader. Needs cluster level
-    2.
+    matches in small steps, interleaved with its other work, and continues after a change of leader.
     """
 
     def __init__(self, channel):
@@ -66,8 +65,7 @@ class BulkServiceStub(object):
 
 class BulkServiceServicer(object):
     """A bulk action applies one operation to every job or execution that matches a filter. The cluster processes the
-    matches in small steps, interleaved with its other work, and continues after a change of leader. Needs cluster level
-    2.
+    matches in small steps, interleaved with its other work, and continues after a change of leader.
     """
 
     def PreviewBulkAction(self, request, context):
@@ -143,8 +141,7 @@ def add_BulkServiceServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class BulkService(object):
     """A bulk action applies one operation to every job or execution that matches a filter. The cluster processes the
-    matches in small steps, interleaved with its other work, and continues after a change of leader. Needs cluster level
-    2.
+    matches in small steps, interleaved with its other work, and continues after a change of leader.
     """
 
     @staticmethod

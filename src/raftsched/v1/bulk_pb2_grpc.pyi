@@ -28,8 +28,7 @@ GRPC_VERSION: str
 
 class BulkServiceStub:
     """A bulk action applies one operation to every job or execution that matches a filter. The cluster processes the
-    matches in small steps, interleaved with its other work, and continues after a change of leader. Needs cluster level
-    2.
+    matches in small steps, interleaved with its other work, and continues after a change of leader.
     """
 
     @_typing.overload
@@ -50,8 +49,7 @@ class BulkServiceStub:
 @_typing.type_check_only
 class BulkServiceAsyncStub(BulkServiceStub):
     """A bulk action applies one operation to every job or execution that matches a filter. The cluster processes the
-    matches in small steps, interleaved with its other work, and continues after a change of leader. Needs cluster level
-    2.
+    matches in small steps, interleaved with its other work, and continues after a change of leader.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -68,8 +66,7 @@ class BulkServiceAsyncStub(BulkServiceStub):
 
 class BulkServiceServicer(metaclass=_abc_1.ABCMeta):
     """A bulk action applies one operation to every job or execution that matches a filter. The cluster processes the
-    matches in small steps, interleaved with its other work, and continues after a change of leader. Needs cluster level
-    2.
+    matches in small steps, interleaved with its other work, and continues after a change of leader.
     """
 
     @_abc_1.abstractmethod

@@ -26,9 +26,8 @@ if _version_not_supported:
 
 
 class ChildServiceStub(object):
-    """Lets a running execution, the parent, start child jobs and wait for them or for a signal; see docs/children.md.
-    A call with a fencing token fails with FAILED_PRECONDITION once that lease has ended. All calls are safe to repeat,
-    and need cluster level 4. Since 0.4.0.
+    """Lets a running execution, the parent, start child jobs and wait for them or for a signal; see docs/children.md. A
+    call with a fencing token fails with FAILED_PRECONDITION once that lease has ended. All calls are safe to repeat.
     """
 
     def __init__(self, channel):
@@ -80,9 +79,8 @@ class ChildServiceStub(object):
 
 
 class ChildServiceServicer(object):
-    """Lets a running execution, the parent, start child jobs and wait for them or for a signal; see docs/children.md.
-    A call with a fencing token fails with FAILED_PRECONDITION once that lease has ended. All calls are safe to repeat,
-    and need cluster level 4. Since 0.4.0.
+    """Lets a running execution, the parent, start child jobs and wait for them or for a signal; see docs/children.md. A
+    call with a fencing token fails with FAILED_PRECONDITION once that lease has ended. All calls are safe to repeat.
     """
 
     def SpawnChildren(self, request, context):
@@ -123,15 +121,14 @@ class ChildServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def GetJournal(self, request, context):
-        """Lists what an execution's handler has done, in order; see docs/journal-protocol.md. The list is empty below cluster
-        level 5. Since 0.5.0.
+        """Lists what an execution's handler has done, in order; see docs/journal-protocol.md.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AmendJournal(self, request, context):
-        """Records what only the worker can know about a run. Needs cluster level 5. Since 0.5.0.
+        """Records what only the worker can know about a run.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -139,7 +136,7 @@ class ChildServiceServicer(object):
 
     def PreviewReplay(self, request, context):
         """Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
-        where the journal rules that replay out. Since 1.0.0.
+        where the journal rules that replay out.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -197,9 +194,8 @@ def add_ChildServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class ChildService(object):
-    """Lets a running execution, the parent, start child jobs and wait for them or for a signal; see docs/children.md.
-    A call with a fencing token fails with FAILED_PRECONDITION once that lease has ended. All calls are safe to repeat,
-    and need cluster level 4. Since 0.4.0.
+    """Lets a running execution, the parent, start child jobs and wait for them or for a signal; see docs/children.md. A
+    call with a fencing token fails with FAILED_PRECONDITION once that lease has ended. All calls are safe to repeat.
     """
 
     @staticmethod

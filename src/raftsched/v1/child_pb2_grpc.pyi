@@ -27,9 +27,8 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class ChildServiceStub:
-    """Lets a running execution, the parent, start child jobs and wait for them or for a signal; see docs/children.md.
-    A call with a fencing token fails with FAILED_PRECONDITION once that lease has ended. All calls are safe to repeat,
-    and need cluster level 4. Since 0.4.0.
+    """Lets a running execution, the parent, start child jobs and wait for them or for a signal; see docs/children.md. A
+    call with a fencing token fails with FAILED_PRECONDITION once that lease has ended. All calls are safe to repeat.
     """
 
     @_typing.overload
@@ -51,21 +50,18 @@ class ChildServiceStub:
     name is set once: the same value again changes nothing, and another value fails with ALREADY_EXISTS.
     """
     GetJournal: _grpc.UnaryUnaryMultiCallable[_child_pb2.GetJournalRequest, _child_pb2.GetJournalResponse]
-    """Lists what an execution's handler has done, in order; see docs/journal-protocol.md. The list is empty below cluster
-    level 5. Since 0.5.0.
-    """
+    """Lists what an execution's handler has done, in order; see docs/journal-protocol.md."""
     AmendJournal: _grpc.UnaryUnaryMultiCallable[_child_pb2.AmendJournalRequest, _child_pb2.AmendJournalResponse]
-    """Records what only the worker can know about a run. Needs cluster level 5. Since 0.5.0."""
+    """Records what only the worker can know about a run."""
     PreviewReplay: _grpc.UnaryUnaryMultiCallable[_child_pb2.PreviewReplayRequest, _child_pb2.PreviewReplayResponse]
     """Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
-    where the journal rules that replay out. Since 1.0.0.
+    where the journal rules that replay out.
     """
 
 @_typing.type_check_only
 class ChildServiceAsyncStub(ChildServiceStub):
-    """Lets a running execution, the parent, start child jobs and wait for them or for a signal; see docs/children.md.
-    A call with a fencing token fails with FAILED_PRECONDITION once that lease has ended. All calls are safe to repeat,
-    and need cluster level 4. Since 0.4.0.
+    """Lets a running execution, the parent, start child jobs and wait for them or for a signal; see docs/children.md. A
+    call with a fencing token fails with FAILED_PRECONDITION once that lease has ended. All calls are safe to repeat.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -84,20 +80,17 @@ class ChildServiceAsyncStub(ChildServiceStub):
     name is set once: the same value again changes nothing, and another value fails with ALREADY_EXISTS.
     """
     GetJournal: _aio.UnaryUnaryMultiCallable[_child_pb2.GetJournalRequest, _child_pb2.GetJournalResponse]  # type: ignore[assignment]
-    """Lists what an execution's handler has done, in order; see docs/journal-protocol.md. The list is empty below cluster
-    level 5. Since 0.5.0.
-    """
+    """Lists what an execution's handler has done, in order; see docs/journal-protocol.md."""
     AmendJournal: _aio.UnaryUnaryMultiCallable[_child_pb2.AmendJournalRequest, _child_pb2.AmendJournalResponse]  # type: ignore[assignment]
-    """Records what only the worker can know about a run. Needs cluster level 5. Since 0.5.0."""
+    """Records what only the worker can know about a run."""
     PreviewReplay: _aio.UnaryUnaryMultiCallable[_child_pb2.PreviewReplayRequest, _child_pb2.PreviewReplayResponse]  # type: ignore[assignment]
     """Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
-    where the journal rules that replay out. Since 1.0.0.
+    where the journal rules that replay out.
     """
 
 class ChildServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Lets a running execution, the parent, start child jobs and wait for them or for a signal; see docs/children.md.
-    A call with a fencing token fails with FAILED_PRECONDITION once that lease has ended. All calls are safe to repeat,
-    and need cluster level 4. Since 0.4.0.
+    """Lets a running execution, the parent, start child jobs and wait for them or for a signal; see docs/children.md. A
+    call with a fencing token fails with FAILED_PRECONDITION once that lease has ended. All calls are safe to repeat.
     """
 
     @_abc_1.abstractmethod
@@ -150,9 +143,7 @@ class ChildServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _child_pb2.GetJournalRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_child_pb2.GetJournalResponse, _abc.Awaitable[_child_pb2.GetJournalResponse]]:
-        """Lists what an execution's handler has done, in order; see docs/journal-protocol.md. The list is empty below cluster
-        level 5. Since 0.5.0.
-        """
+        """Lists what an execution's handler has done, in order; see docs/journal-protocol.md."""
 
     @_abc_1.abstractmethod
     def AmendJournal(
@@ -160,7 +151,7 @@ class ChildServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _child_pb2.AmendJournalRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_child_pb2.AmendJournalResponse, _abc.Awaitable[_child_pb2.AmendJournalResponse]]:
-        """Records what only the worker can know about a run. Needs cluster level 5. Since 0.5.0."""
+        """Records what only the worker can know about a run."""
 
     @_abc_1.abstractmethod
     def PreviewReplay(
@@ -169,7 +160,7 @@ class ChildServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_child_pb2.PreviewReplayResponse, _abc.Awaitable[_child_pb2.PreviewReplayResponse]]:
         """Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
-        where the journal rules that replay out. Since 1.0.0.
+        where the journal rules that replay out.
         """
 
 def add_ChildServiceServicer_to_server(servicer: ChildServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -88,7 +88,7 @@ class ClusterServiceServicer(object):
 
     def GetHealth(self, request, context):
         """Checks the health of the nodes and the jobs, and lists each problem with a suggested next step. It needs no alert
-        rule. Since 0.3.0.
+        rule.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -35,7 +35,7 @@ class ClusterServiceStub:
     """Returns this node's view of the cluster. The call is not forwarded to the leader."""
     GetHealth: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.GetHealthRequest, _cluster_pb2.GetHealthResponse]
     """Checks the health of the nodes and the jobs, and lists each problem with a suggested next step. It needs no alert
-    rule. Since 0.3.0.
+    rule.
     """
     StartVerification: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.StartVerificationRequest, _cluster_pb2.StartVerificationResponse]
     """Makes every node check its whole state and log for corruption, while it continues to serve. Returns once this node
@@ -63,7 +63,7 @@ class ClusterServiceAsyncStub(ClusterServiceStub):
     """Returns this node's view of the cluster. The call is not forwarded to the leader."""
     GetHealth: _aio.UnaryUnaryMultiCallable[_cluster_pb2.GetHealthRequest, _cluster_pb2.GetHealthResponse]  # type: ignore[assignment]
     """Checks the health of the nodes and the jobs, and lists each problem with a suggested next step. It needs no alert
-    rule. Since 0.3.0.
+    rule.
     """
     StartVerification: _aio.UnaryUnaryMultiCallable[_cluster_pb2.StartVerificationRequest, _cluster_pb2.StartVerificationResponse]  # type: ignore[assignment]
     """Makes every node check its whole state and log for corruption, while it continues to serve. Returns once this node
@@ -100,7 +100,7 @@ class ClusterServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_cluster_pb2.GetHealthResponse, _abc.Awaitable[_cluster_pb2.GetHealthResponse]]:
         """Checks the health of the nodes and the jobs, and lists each problem with a suggested next step. It needs no alert
-        rule. Since 0.3.0.
+        rule.
         """
 
     @_abc_1.abstractmethod

@@ -100,7 +100,7 @@ class DedupServiceServicer(object):
 
     def WriteKeys(self, request, context):
         """Changes keys and sets without a lease, atomically and in order. Safe to repeat with the same `writer` and
-        `sequence`. The keys of steps and of recorded starts are refused. Needs cluster level 6.
+        `sequence`. The keys of steps and of recorded starts are refused.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -108,14 +108,14 @@ class DedupServiceServicer(object):
 
     def GetKeys(self, request, context):
         """Returns the keys whose versions differ from the given ones, linearizably. With `wait` it is a long poll, which
-        fails with UNAVAILABLE when its node drains or loses the quorum. Needs cluster level 6.
+        fails with UNAVAILABLE when its node drains or loses the quorum.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListSetMembers(self, request, context):
-        """Lists a set's members by position, and then in the order of joining. Needs cluster level 6.
+        """Lists a set's members by position, and then in the order of joining.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

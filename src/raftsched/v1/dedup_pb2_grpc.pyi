@@ -50,14 +50,14 @@ class DedupServiceStub:
     """
     WriteKeys: _grpc.UnaryUnaryMultiCallable[_dedup_pb2.WriteKeysRequest, _dedup_pb2.WriteKeysResponse]
     """Changes keys and sets without a lease, atomically and in order. Safe to repeat with the same `writer` and
-    `sequence`. The keys of steps and of recorded starts are refused. Needs cluster level 6.
+    `sequence`. The keys of steps and of recorded starts are refused.
     """
     GetKeys: _grpc.UnaryUnaryMultiCallable[_dedup_pb2.GetKeysRequest, _dedup_pb2.GetKeysResponse]
     """Returns the keys whose versions differ from the given ones, linearizably. With `wait` it is a long poll, which
-    fails with UNAVAILABLE when its node drains or loses the quorum. Needs cluster level 6.
+    fails with UNAVAILABLE when its node drains or loses the quorum.
     """
     ListSetMembers: _grpc.UnaryUnaryMultiCallable[_dedup_pb2.ListSetMembersRequest, _dedup_pb2.ListSetMembersResponse]
-    """Lists a set's members by position, and then in the order of joining. Needs cluster level 6."""
+    """Lists a set's members by position, and then in the order of joining."""
 
 @_typing.type_check_only
 class DedupServiceAsyncStub(DedupServiceStub):
@@ -81,14 +81,14 @@ class DedupServiceAsyncStub(DedupServiceStub):
     """
     WriteKeys: _aio.UnaryUnaryMultiCallable[_dedup_pb2.WriteKeysRequest, _dedup_pb2.WriteKeysResponse]  # type: ignore[assignment]
     """Changes keys and sets without a lease, atomically and in order. Safe to repeat with the same `writer` and
-    `sequence`. The keys of steps and of recorded starts are refused. Needs cluster level 6.
+    `sequence`. The keys of steps and of recorded starts are refused.
     """
     GetKeys: _aio.UnaryUnaryMultiCallable[_dedup_pb2.GetKeysRequest, _dedup_pb2.GetKeysResponse]  # type: ignore[assignment]
     """Returns the keys whose versions differ from the given ones, linearizably. With `wait` it is a long poll, which
-    fails with UNAVAILABLE when its node drains or loses the quorum. Needs cluster level 6.
+    fails with UNAVAILABLE when its node drains or loses the quorum.
     """
     ListSetMembers: _aio.UnaryUnaryMultiCallable[_dedup_pb2.ListSetMembersRequest, _dedup_pb2.ListSetMembersResponse]  # type: ignore[assignment]
-    """Lists a set's members by position, and then in the order of joining. Needs cluster level 6."""
+    """Lists a set's members by position, and then in the order of joining."""
 
 class DedupServiceServicer(metaclass=_abc_1.ABCMeta):
     """Dedup keys let a handler that may run twice perform a side effect only once. A claim is durable on a quorum before
@@ -133,7 +133,7 @@ class DedupServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_dedup_pb2.WriteKeysResponse, _abc.Awaitable[_dedup_pb2.WriteKeysResponse]]:
         """Changes keys and sets without a lease, atomically and in order. Safe to repeat with the same `writer` and
-        `sequence`. The keys of steps and of recorded starts are refused. Needs cluster level 6.
+        `sequence`. The keys of steps and of recorded starts are refused.
         """
 
     @_abc_1.abstractmethod
@@ -143,7 +143,7 @@ class DedupServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_dedup_pb2.GetKeysResponse, _abc.Awaitable[_dedup_pb2.GetKeysResponse]]:
         """Returns the keys whose versions differ from the given ones, linearizably. With `wait` it is a long poll, which
-        fails with UNAVAILABLE when its node drains or loses the quorum. Needs cluster level 6.
+        fails with UNAVAILABLE when its node drains or loses the quorum.
         """
 
     @_abc_1.abstractmethod
@@ -152,6 +152,6 @@ class DedupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _dedup_pb2.ListSetMembersRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_dedup_pb2.ListSetMembersResponse, _abc.Awaitable[_dedup_pb2.ListSetMembersResponse]]:
-        """Lists a set's members by position, and then in the order of joining. Needs cluster level 6."""
+        """Lists a set's members by position, and then in the order of joining."""
 
 def add_DedupServiceServicer_to_server(servicer: DedupServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

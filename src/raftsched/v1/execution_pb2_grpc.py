@@ -152,14 +152,14 @@ class ExecutionServiceServicer(object):
     def RetryExecution(self, request, context):
         """Ends the wait of a FAILED or SNOOZED execution, so that its next attempt is due now. It stays the same execution,
         with the same idempotency key, and gets no extra attempt. In any other state the call fails with NO_RETRY_WAITING.
-        Needs cluster level 3. From level 8 on, it also ends the pause before a step's next try.
+        It also ends the pause before a step's next try.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RetryJob(self, request, context):
-        """Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000. Needs cluster level 3.
+        """Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -176,7 +176,7 @@ class ExecutionServiceServicer(object):
     def GetOutput(self, request, context):
         """Returns the next part of what an execution's attempts have logged and printed: from the worker while an attempt
         runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node
-        drains or loses the quorum. Nodes before 0.6.0 lack this call.
+        drains or loses the quorum.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -185,7 +185,7 @@ class ExecutionServiceServicer(object):
     def WaitForResults(self, request, context):
         """A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
         those that have not ended. It begins with a linearizable read, and fails with UNAVAILABLE when its node drains or
-        loses the quorum. Nodes before 0.5.0 lack this call.
+        loses the quorum.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

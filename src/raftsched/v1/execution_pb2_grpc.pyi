@@ -51,10 +51,10 @@ class ExecutionServiceStub:
     RetryExecution: _grpc.UnaryUnaryMultiCallable[_execution_pb2.RetryExecutionRequest, _execution_pb2.RetryExecutionResponse]
     """Ends the wait of a FAILED or SNOOZED execution, so that its next attempt is due now. It stays the same execution,
     with the same idempotency key, and gets no extra attempt. In any other state the call fails with NO_RETRY_WAITING.
-    Needs cluster level 3. From level 8 on, it also ends the pause before a step's next try.
+    It also ends the pause before a step's next try.
     """
     RetryJob: _grpc.UnaryUnaryMultiCallable[_execution_pb2.RetryJobRequest, _execution_pb2.RetryJobResponse]
-    """Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000. Needs cluster level 3."""
+    """Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000."""
     GetResult: _grpc.UnaryUnaryMultiCallable[_execution_pb2.GetResultRequest, _execution_pb2.GetResultResponse]
     """Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
     has succeeded.
@@ -62,12 +62,12 @@ class ExecutionServiceStub:
     GetOutput: _grpc.UnaryUnaryMultiCallable[_execution_pb2.GetOutputRequest, _execution_pb2.GetOutputResponse]
     """Returns the next part of what an execution's attempts have logged and printed: from the worker while an attempt
     runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node
-    drains or loses the quorum. Nodes before 0.6.0 lack this call.
+    drains or loses the quorum.
     """
     WaitForResults: _grpc.UnaryUnaryMultiCallable[_execution_pb2.WaitForResultsRequest, _execution_pb2.WaitForResultsResponse]
     """A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
     those that have not ended. It begins with a linearizable read, and fails with UNAVAILABLE when its node drains or
-    loses the quorum. Nodes before 0.5.0 lack this call.
+    loses the quorum.
     """
     ListDeadLetters: _grpc.UnaryUnaryMultiCallable[_execution_pb2.ListDeadLettersRequest, _execution_pb2.ListDeadLettersResponse]
     """Lists the dead letters that were neither replayed nor discarded, in the order in which they became dead letters.
@@ -107,10 +107,10 @@ class ExecutionServiceAsyncStub(ExecutionServiceStub):
     RetryExecution: _aio.UnaryUnaryMultiCallable[_execution_pb2.RetryExecutionRequest, _execution_pb2.RetryExecutionResponse]  # type: ignore[assignment]
     """Ends the wait of a FAILED or SNOOZED execution, so that its next attempt is due now. It stays the same execution,
     with the same idempotency key, and gets no extra attempt. In any other state the call fails with NO_RETRY_WAITING.
-    Needs cluster level 3. From level 8 on, it also ends the pause before a step's next try.
+    It also ends the pause before a step's next try.
     """
     RetryJob: _aio.UnaryUnaryMultiCallable[_execution_pb2.RetryJobRequest, _execution_pb2.RetryJobResponse]  # type: ignore[assignment]
-    """Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000. Needs cluster level 3."""
+    """Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000."""
     GetResult: _aio.UnaryUnaryMultiCallable[_execution_pb2.GetResultRequest, _execution_pb2.GetResultResponse]  # type: ignore[assignment]
     """Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
     has succeeded.
@@ -118,12 +118,12 @@ class ExecutionServiceAsyncStub(ExecutionServiceStub):
     GetOutput: _aio.UnaryUnaryMultiCallable[_execution_pb2.GetOutputRequest, _execution_pb2.GetOutputResponse]  # type: ignore[assignment]
     """Returns the next part of what an execution's attempts have logged and printed: from the worker while an attempt
     runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node
-    drains or loses the quorum. Nodes before 0.6.0 lack this call.
+    drains or loses the quorum.
     """
     WaitForResults: _aio.UnaryUnaryMultiCallable[_execution_pb2.WaitForResultsRequest, _execution_pb2.WaitForResultsResponse]  # type: ignore[assignment]
     """A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
     those that have not ended. It begins with a linearizable read, and fails with UNAVAILABLE when its node drains or
-    loses the quorum. Nodes before 0.5.0 lack this call.
+    loses the quorum.
     """
     ListDeadLetters: _aio.UnaryUnaryMultiCallable[_execution_pb2.ListDeadLettersRequest, _execution_pb2.ListDeadLettersResponse]  # type: ignore[assignment]
     """Lists the dead letters that were neither replayed nor discarded, in the order in which they became dead letters.
@@ -196,7 +196,7 @@ class ExecutionServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_execution_pb2.RetryExecutionResponse, _abc.Awaitable[_execution_pb2.RetryExecutionResponse]]:
         """Ends the wait of a FAILED or SNOOZED execution, so that its next attempt is due now. It stays the same execution,
         with the same idempotency key, and gets no extra attempt. In any other state the call fails with NO_RETRY_WAITING.
-        Needs cluster level 3. From level 8 on, it also ends the pause before a step's next try.
+        It also ends the pause before a step's next try.
         """
 
     @_abc_1.abstractmethod
@@ -205,7 +205,7 @@ class ExecutionServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _execution_pb2.RetryJobRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_execution_pb2.RetryJobResponse, _abc.Awaitable[_execution_pb2.RetryJobResponse]]:
-        """Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000. Needs cluster level 3."""
+        """Works like RetryExecution, for every FAILED or SNOOZED execution among a job's newest 1,000."""
 
     @_abc_1.abstractmethod
     def GetResult(
@@ -225,7 +225,7 @@ class ExecutionServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_execution_pb2.GetOutputResponse, _abc.Awaitable[_execution_pb2.GetOutputResponse]]:
         """Returns the next part of what an execution's attempts have logged and printed: from the worker while an attempt
         runs, and otherwise from the store. With `wait` it is a long poll, which fails with UNAVAILABLE when its node
-        drains or loses the quorum. Nodes before 0.6.0 lack this call.
+        drains or loses the quorum.
         """
 
     @_abc_1.abstractmethod
@@ -236,7 +236,7 @@ class ExecutionServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_execution_pb2.WaitForResultsResponse, _abc.Awaitable[_execution_pb2.WaitForResultsResponse]]:
         """A long poll: returns as soon as one of the jobs or executions has ended, or else at the timeout. Call it again for
         those that have not ended. It begins with a linearizable read, and fails with UNAVAILABLE when its node drains or
-        loses the quorum. Nodes before 0.5.0 lack this call.
+        loses the quorum.
         """
 
     @_abc_1.abstractmethod

@@ -172,7 +172,7 @@ class JobServiceServicer(object):
         """Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles
         one message at a time, and responds to each in order. It checks the stream's token again for each message. If it
         ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect.
-        Any other status is the error of all sends of the oldest such message. Nodes before 0.5.0 lack this call.
+        Any other status is the error of all sends of the oldest such message.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -200,7 +200,7 @@ class JobServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def CancelJobsByKey(self, request, context):
-        """Cancels the waiting and the running job of a job key. Succeeds if there is none. Needs cluster level 4.
+        """Cancels the waiting and the running job of a job key. Succeeds if there is none.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -259,7 +259,7 @@ class JobServiceServicer(object):
 
     def ChangeSchedules(self, request, context):
         """Saves, pauses, resumes and removes named schedules, in order. If a field is invalid, nothing changes. If the stored
-        state refuses a change, the call fails with that error, and the earlier changes stay. Needs cluster level 7.
+        state refuses a change, the call fails with that error, and the earlier changes stay.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -274,14 +274,14 @@ class JobServiceServicer(object):
 
     def RefreshSchedules(self, request, context):
         """Gives one page of a task's named schedules the task's present settings. A schedule that is saved or removed
-        meanwhile stays as that call has left it. Safe to repeat. Needs cluster level 7.
+        meanwhile stays as that call has left it. Safe to repeat.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CheckSchedules(self, request, context):
-        """Finds the tasks whose named schedules need RefreshSchedules, or another queue. Needs cluster level 7.
+        """Finds the tasks whose named schedules need RefreshSchedules, or another queue.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -51,7 +51,7 @@ class JobServiceStub:
     """Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles
     one message at a time, and responds to each in order. It checks the stream's token again for each message. If it
     ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect.
-    Any other status is the error of all sends of the oldest such message. Nodes before 0.5.0 lack this call.
+    Any other status is the error of all sends of the oldest such message.
     """
     GetJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.GetJobRequest, _job_pb2.GetJobResponse]
     """Returns a job, by id or by name."""
@@ -60,7 +60,7 @@ class JobServiceStub:
     CancelJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.CancelJobRequest, _job_pb2.CancelJobResponse]
     """Moves a job to CANCELLED. Fails with FAILED_PRECONDITION while one of its executions is RUNNING. Safe to repeat."""
     CancelJobsByKey: _grpc.UnaryUnaryMultiCallable[_job_pb2.CancelJobsByKeyRequest, _job_pb2.CancelJobsByKeyResponse]
-    """Cancels the waiting and the running job of a job key. Succeeds if there is none. Needs cluster level 4."""
+    """Cancels the waiting and the running job of a job key. Succeeds if there is none."""
     UpdateJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.UpdateJobRequest, _job_pb2.UpdateJobResponse]
     """Changes the fields that the mask names. A tick that is already due is neither lost nor repeated."""
     PauseJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.PauseJobRequest, _job_pb2.PauseJobResponse]
@@ -81,16 +81,16 @@ class JobServiceStub:
     """Returns the times at which a job would run, without registering it."""
     ChangeSchedules: _grpc.UnaryUnaryMultiCallable[_job_pb2.ChangeSchedulesRequest, _job_pb2.ChangeSchedulesResponse]
     """Saves, pauses, resumes and removes named schedules, in order. If a field is invalid, nothing changes. If the stored
-    state refuses a change, the call fails with that error, and the earlier changes stay. Needs cluster level 7.
+    state refuses a change, the call fails with that error, and the earlier changes stay.
     """
     ListSchedules: _grpc.UnaryUnaryMultiCallable[_job_pb2.ListSchedulesRequest, _job_pb2.ListSchedulesResponse]
     """Lists a handler's named schedules by name. The cost does not depend on other jobs. A page may be short."""
     RefreshSchedules: _grpc.UnaryUnaryMultiCallable[_job_pb2.RefreshSchedulesRequest, _job_pb2.RefreshSchedulesResponse]
     """Gives one page of a task's named schedules the task's present settings. A schedule that is saved or removed
-    meanwhile stays as that call has left it. Safe to repeat. Needs cluster level 7.
+    meanwhile stays as that call has left it. Safe to repeat.
     """
     CheckSchedules: _grpc.UnaryUnaryMultiCallable[_job_pb2.CheckSchedulesRequest, _job_pb2.CheckSchedulesResponse]
-    """Finds the tasks whose named schedules need RefreshSchedules, or another queue. Needs cluster level 7."""
+    """Finds the tasks whose named schedules need RefreshSchedules, or another queue."""
 
 @_typing.type_check_only
 class JobServiceAsyncStub(JobServiceStub):
@@ -115,7 +115,7 @@ class JobServiceAsyncStub(JobServiceStub):
     """Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles
     one message at a time, and responds to each in order. It checks the stream's token again for each message. If it
     ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect.
-    Any other status is the error of all sends of the oldest such message. Nodes before 0.5.0 lack this call.
+    Any other status is the error of all sends of the oldest such message.
     """
     GetJob: _aio.UnaryUnaryMultiCallable[_job_pb2.GetJobRequest, _job_pb2.GetJobResponse]  # type: ignore[assignment]
     """Returns a job, by id or by name."""
@@ -124,7 +124,7 @@ class JobServiceAsyncStub(JobServiceStub):
     CancelJob: _aio.UnaryUnaryMultiCallable[_job_pb2.CancelJobRequest, _job_pb2.CancelJobResponse]  # type: ignore[assignment]
     """Moves a job to CANCELLED. Fails with FAILED_PRECONDITION while one of its executions is RUNNING. Safe to repeat."""
     CancelJobsByKey: _aio.UnaryUnaryMultiCallable[_job_pb2.CancelJobsByKeyRequest, _job_pb2.CancelJobsByKeyResponse]  # type: ignore[assignment]
-    """Cancels the waiting and the running job of a job key. Succeeds if there is none. Needs cluster level 4."""
+    """Cancels the waiting and the running job of a job key. Succeeds if there is none."""
     UpdateJob: _aio.UnaryUnaryMultiCallable[_job_pb2.UpdateJobRequest, _job_pb2.UpdateJobResponse]  # type: ignore[assignment]
     """Changes the fields that the mask names. A tick that is already due is neither lost nor repeated."""
     PauseJob: _aio.UnaryUnaryMultiCallable[_job_pb2.PauseJobRequest, _job_pb2.PauseJobResponse]  # type: ignore[assignment]
@@ -145,16 +145,16 @@ class JobServiceAsyncStub(JobServiceStub):
     """Returns the times at which a job would run, without registering it."""
     ChangeSchedules: _aio.UnaryUnaryMultiCallable[_job_pb2.ChangeSchedulesRequest, _job_pb2.ChangeSchedulesResponse]  # type: ignore[assignment]
     """Saves, pauses, resumes and removes named schedules, in order. If a field is invalid, nothing changes. If the stored
-    state refuses a change, the call fails with that error, and the earlier changes stay. Needs cluster level 7.
+    state refuses a change, the call fails with that error, and the earlier changes stay.
     """
     ListSchedules: _aio.UnaryUnaryMultiCallable[_job_pb2.ListSchedulesRequest, _job_pb2.ListSchedulesResponse]  # type: ignore[assignment]
     """Lists a handler's named schedules by name. The cost does not depend on other jobs. A page may be short."""
     RefreshSchedules: _aio.UnaryUnaryMultiCallable[_job_pb2.RefreshSchedulesRequest, _job_pb2.RefreshSchedulesResponse]  # type: ignore[assignment]
     """Gives one page of a task's named schedules the task's present settings. A schedule that is saved or removed
-    meanwhile stays as that call has left it. Safe to repeat. Needs cluster level 7.
+    meanwhile stays as that call has left it. Safe to repeat.
     """
     CheckSchedules: _aio.UnaryUnaryMultiCallable[_job_pb2.CheckSchedulesRequest, _job_pb2.CheckSchedulesResponse]  # type: ignore[assignment]
-    """Finds the tasks whose named schedules need RefreshSchedules, or another queue. Needs cluster level 7."""
+    """Finds the tasks whose named schedules need RefreshSchedules, or another queue."""
 
 class JobServiceServicer(metaclass=_abc_1.ABCMeta):
     """A job says what to run and when. Every node accepts every call.
@@ -200,7 +200,7 @@ class JobServiceServicer(metaclass=_abc_1.ABCMeta):
         """Carries CreateJob calls on a stream that stays open, which costs a node far less than unary calls. The node handles
         one message at a time, and responds to each in order. It checks the stream's token again for each message. If it
         ends the stream with OK, as after 45 idle seconds or at its shutdown, messages without a response had no effect.
-        Any other status is the error of all sends of the oldest such message. Nodes before 0.5.0 lack this call.
+        Any other status is the error of all sends of the oldest such message.
         """
 
     @_abc_1.abstractmethod
@@ -233,7 +233,7 @@ class JobServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _job_pb2.CancelJobsByKeyRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_job_pb2.CancelJobsByKeyResponse, _abc.Awaitable[_job_pb2.CancelJobsByKeyResponse]]:
-        """Cancels the waiting and the running job of a job key. Succeeds if there is none. Needs cluster level 4."""
+        """Cancels the waiting and the running job of a job key. Succeeds if there is none."""
 
     @_abc_1.abstractmethod
     def UpdateJob(
@@ -302,7 +302,7 @@ class JobServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_job_pb2.ChangeSchedulesResponse, _abc.Awaitable[_job_pb2.ChangeSchedulesResponse]]:
         """Saves, pauses, resumes and removes named schedules, in order. If a field is invalid, nothing changes. If the stored
-        state refuses a change, the call fails with that error, and the earlier changes stay. Needs cluster level 7.
+        state refuses a change, the call fails with that error, and the earlier changes stay.
         """
 
     @_abc_1.abstractmethod
@@ -320,7 +320,7 @@ class JobServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_job_pb2.RefreshSchedulesResponse, _abc.Awaitable[_job_pb2.RefreshSchedulesResponse]]:
         """Gives one page of a task's named schedules the task's present settings. A schedule that is saved or removed
-        meanwhile stays as that call has left it. Safe to repeat. Needs cluster level 7.
+        meanwhile stays as that call has left it. Safe to repeat.
         """
 
     @_abc_1.abstractmethod
@@ -329,6 +329,6 @@ class JobServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _job_pb2.CheckSchedulesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_job_pb2.CheckSchedulesResponse, _abc.Awaitable[_job_pb2.CheckSchedulesResponse]]:
-        """Finds the tasks whose named schedules need RefreshSchedules, or another queue. Needs cluster level 7."""
+        """Finds the tasks whose named schedules need RefreshSchedules, or another queue."""
 
 def add_JobServiceServicer_to_server(servicer: JobServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -89,7 +89,6 @@ class LimitServiceServicer(object):
 
     def CloseCircuits(self, request, context):
         """Ends paces, open circuit breakers and ejections, in all namespaces. A new streak of failures opens a circuit again.
-        Needs cluster level 7. Since 0.7.0.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -45,9 +45,7 @@ class LimitServiceStub:
     DeleteLimit: _grpc.UnaryUnaryMultiCallable[_limit_pb2.DeleteLimitRequest, _limit_pb2.DeleteLimitResponse]
     """Deletes a limit. Safe to repeat."""
     CloseCircuits: _grpc.UnaryUnaryMultiCallable[_limit_pb2.CloseCircuitsRequest, _limit_pb2.CloseCircuitsResponse]
-    """Ends paces, open circuit breakers and ejections, in all namespaces. A new streak of failures opens a circuit again.
-    Needs cluster level 7. Since 0.7.0.
-    """
+    """Ends paces, open circuit breakers and ejections, in all namespaces. A new streak of failures opens a circuit again."""
 
 @_typing.type_check_only
 class LimitServiceAsyncStub(LimitServiceStub):
@@ -66,9 +64,7 @@ class LimitServiceAsyncStub(LimitServiceStub):
     DeleteLimit: _aio.UnaryUnaryMultiCallable[_limit_pb2.DeleteLimitRequest, _limit_pb2.DeleteLimitResponse]  # type: ignore[assignment]
     """Deletes a limit. Safe to repeat."""
     CloseCircuits: _aio.UnaryUnaryMultiCallable[_limit_pb2.CloseCircuitsRequest, _limit_pb2.CloseCircuitsResponse]  # type: ignore[assignment]
-    """Ends paces, open circuit breakers and ejections, in all namespaces. A new streak of failures opens a circuit again.
-    Needs cluster level 7. Since 0.7.0.
-    """
+    """Ends paces, open circuit breakers and ejections, in all namespaces. A new streak of failures opens a circuit again."""
 
 class LimitServiceServicer(metaclass=_abc_1.ABCMeta):
     """A limit bounds the rate and the concurrency of leases for a queue, tenant or handler. Limits are exact for the whole
@@ -108,8 +104,6 @@ class LimitServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _limit_pb2.CloseCircuitsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_limit_pb2.CloseCircuitsResponse, _abc.Awaitable[_limit_pb2.CloseCircuitsResponse]]:
-        """Ends paces, open circuit breakers and ejections, in all namespaces. A new streak of failures opens a circuit again.
-        Needs cluster level 7. Since 0.7.0.
-        """
+        """Ends paces, open circuit breakers and ejections, in all namespaces. A new streak of failures opens a circuit again."""
 
 def add_LimitServiceServicer_to_server(servicer: LimitServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -108,23 +108,22 @@ class QueueServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def GetQueueHistory(self, request, context):
-        """Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs cluster level 3. Since
-        0.3.0.
+        """Returns a queue's successes, failures, waits and durations of the last 24 hours.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetQueueOutlook(self, request, context):
-        """Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s. Since 0.3.0.
+        """Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetDemand(self, request, context):
-        """Returns how many executions of some queues could run now, for an autoscaler. A queue that does not exist counts
-        as empty. Since 0.4.0.
+        """Returns how many executions of some queues could run now, for an autoscaler. A queue that does not exist counts as
+        empty.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -153,7 +152,7 @@ class QueueServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ListHosts(self, request, context):
-        """Says whether hosts can run their jobs. A host is the queue of a machine's shell worker. Since 0.7.0.
+        """Says whether hosts can run their jobs. A host is the queue of a machine's shell worker.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -162,7 +161,7 @@ class QueueServiceServicer(object):
     def ListHandlerStats(self, request, context):
         """Lists each handler's rate, failures, waits and run times, beside those of the day before. Attempts are recorded
         some seconds after their end. With thousands of handlers, a read that is not linearizable may be about a minute
-        older. The order can change between two pages. Needs cluster level 6. Since 0.6.0.
+        older. The order can change between two pages.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -40,14 +40,12 @@ class QueueServiceStub:
     GetQueue: _grpc.UnaryUnaryMultiCallable[_queue_pb2.GetQueueRequest, _queue_pb2.GetQueueResponse]
     """Returns a queue's status. Fails with NOT_FOUND if nothing refers to the queue."""
     GetQueueHistory: _grpc.UnaryUnaryMultiCallable[_queue_pb2.GetQueueHistoryRequest, _queue_pb2.GetQueueHistoryResponse]
-    """Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs cluster level 3. Since
-    0.3.0.
-    """
+    """Returns a queue's successes, failures, waits and durations of the last 24 hours."""
     GetQueueOutlook: _grpc.UnaryUnaryMultiCallable[_queue_pb2.GetQueueOutlookRequest, _queue_pb2.GetQueueOutlookResponse]
-    """Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s. Since 0.3.0."""
+    """Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s."""
     GetDemand: _grpc.UnaryUnaryMultiCallable[_queue_pb2.GetDemandRequest, _queue_pb2.GetDemandResponse]
-    """Returns how many executions of some queues could run now, for an autoscaler. A queue that does not exist counts
-    as empty. Since 0.4.0.
+    """Returns how many executions of some queues could run now, for an autoscaler. A queue that does not exist counts as
+    empty.
     """
     PauseQueue: _grpc.UnaryUnaryMultiCallable[_queue_pb2.PauseQueueRequest, _queue_pb2.PauseQueueResponse]
     """Stops leasing from a queue. Its jobs still fire, and leased executions continue. Safe to repeat; a new note
@@ -58,11 +56,11 @@ class QueueServiceStub:
     ListWorkers: _grpc.UnaryUnaryMultiCallable[_queue_pb2.ListWorkersRequest, _queue_pb2.ListWorkersResponse]
     """Lists the connected workers in order of session. A page may be short and still have a next_page_token."""
     ListHosts: _grpc.UnaryUnaryMultiCallable[_queue_pb2.ListHostsRequest, _queue_pb2.ListHostsResponse]
-    """Says whether hosts can run their jobs. A host is the queue of a machine's shell worker. Since 0.7.0."""
+    """Says whether hosts can run their jobs. A host is the queue of a machine's shell worker."""
     ListHandlerStats: _grpc.UnaryUnaryMultiCallable[_queue_pb2.ListHandlerStatsRequest, _queue_pb2.ListHandlerStatsResponse]
     """Lists each handler's rate, failures, waits and run times, beside those of the day before. Attempts are recorded
     some seconds after their end. With thousands of handlers, a read that is not linearizable may be about a minute
-    older. The order can change between two pages. Needs cluster level 6. Since 0.6.0.
+    older. The order can change between two pages.
     """
 
 @_typing.type_check_only
@@ -77,14 +75,12 @@ class QueueServiceAsyncStub(QueueServiceStub):
     GetQueue: _aio.UnaryUnaryMultiCallable[_queue_pb2.GetQueueRequest, _queue_pb2.GetQueueResponse]  # type: ignore[assignment]
     """Returns a queue's status. Fails with NOT_FOUND if nothing refers to the queue."""
     GetQueueHistory: _aio.UnaryUnaryMultiCallable[_queue_pb2.GetQueueHistoryRequest, _queue_pb2.GetQueueHistoryResponse]  # type: ignore[assignment]
-    """Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs cluster level 3. Since
-    0.3.0.
-    """
+    """Returns a queue's successes, failures, waits and durations of the last 24 hours."""
     GetQueueOutlook: _aio.UnaryUnaryMultiCallable[_queue_pb2.GetQueueOutlookRequest, _queue_pb2.GetQueueOutlookResponse]  # type: ignore[assignment]
-    """Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s. Since 0.3.0."""
+    """Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s."""
     GetDemand: _aio.UnaryUnaryMultiCallable[_queue_pb2.GetDemandRequest, _queue_pb2.GetDemandResponse]  # type: ignore[assignment]
-    """Returns how many executions of some queues could run now, for an autoscaler. A queue that does not exist counts
-    as empty. Since 0.4.0.
+    """Returns how many executions of some queues could run now, for an autoscaler. A queue that does not exist counts as
+    empty.
     """
     PauseQueue: _aio.UnaryUnaryMultiCallable[_queue_pb2.PauseQueueRequest, _queue_pb2.PauseQueueResponse]  # type: ignore[assignment]
     """Stops leasing from a queue. Its jobs still fire, and leased executions continue. Safe to repeat; a new note
@@ -95,11 +91,11 @@ class QueueServiceAsyncStub(QueueServiceStub):
     ListWorkers: _aio.UnaryUnaryMultiCallable[_queue_pb2.ListWorkersRequest, _queue_pb2.ListWorkersResponse]  # type: ignore[assignment]
     """Lists the connected workers in order of session. A page may be short and still have a next_page_token."""
     ListHosts: _aio.UnaryUnaryMultiCallable[_queue_pb2.ListHostsRequest, _queue_pb2.ListHostsResponse]  # type: ignore[assignment]
-    """Says whether hosts can run their jobs. A host is the queue of a machine's shell worker. Since 0.7.0."""
+    """Says whether hosts can run their jobs. A host is the queue of a machine's shell worker."""
     ListHandlerStats: _aio.UnaryUnaryMultiCallable[_queue_pb2.ListHandlerStatsRequest, _queue_pb2.ListHandlerStatsResponse]  # type: ignore[assignment]
     """Lists each handler's rate, failures, waits and run times, beside those of the day before. Attempts are recorded
     some seconds after their end. With thousands of handlers, a read that is not linearizable may be about a minute
-    older. The order can change between two pages. Needs cluster level 6. Since 0.6.0.
+    older. The order can change between two pages.
     """
 
 class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -129,9 +125,7 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queue_pb2.GetQueueHistoryRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queue_pb2.GetQueueHistoryResponse, _abc.Awaitable[_queue_pb2.GetQueueHistoryResponse]]:
-        """Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs cluster level 3. Since
-        0.3.0.
-        """
+        """Returns a queue's successes, failures, waits and durations of the last 24 hours."""
 
     @_abc_1.abstractmethod
     def GetQueueOutlook(
@@ -139,7 +133,7 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queue_pb2.GetQueueOutlookRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queue_pb2.GetQueueOutlookResponse, _abc.Awaitable[_queue_pb2.GetQueueOutlookResponse]]:
-        """Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s. Since 0.3.0."""
+        """Counts a queue's jobs and retries that are not due yet. Takes up to 0.1 s."""
 
     @_abc_1.abstractmethod
     def GetDemand(
@@ -147,8 +141,8 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queue_pb2.GetDemandRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queue_pb2.GetDemandResponse, _abc.Awaitable[_queue_pb2.GetDemandResponse]]:
-        """Returns how many executions of some queues could run now, for an autoscaler. A queue that does not exist counts
-        as empty. Since 0.4.0.
+        """Returns how many executions of some queues could run now, for an autoscaler. A queue that does not exist counts as
+        empty.
         """
 
     @_abc_1.abstractmethod
@@ -183,7 +177,7 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queue_pb2.ListHostsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queue_pb2.ListHostsResponse, _abc.Awaitable[_queue_pb2.ListHostsResponse]]:
-        """Says whether hosts can run their jobs. A host is the queue of a machine's shell worker. Since 0.7.0."""
+        """Says whether hosts can run their jobs. A host is the queue of a machine's shell worker."""
 
     @_abc_1.abstractmethod
     def ListHandlerStats(
@@ -193,7 +187,7 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_queue_pb2.ListHandlerStatsResponse, _abc.Awaitable[_queue_pb2.ListHandlerStatsResponse]]:
         """Lists each handler's rate, failures, waits and run times, beside those of the day before. Attempts are recorded
         some seconds after their end. With thousands of handlers, a read that is not linearizable may be about a minute
-        older. The order can change between two pages. Needs cluster level 6. Since 0.6.0.
+        older. The order can change between two pages.
         """
 
 def add_QueueServiceServicer_to_server(servicer: QueueServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

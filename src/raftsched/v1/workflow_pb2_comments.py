@@ -20,7 +20,7 @@ COMMENTS = {
     'raftsched.v1.CreateWorkflowResponse.workflow_id': "The workflow's id, which is the id of its first job.",
     'raftsched.v1.CreateWorkflowResponse.job_ids': 'Ids in the order of the request.',
     'raftsched.v1.GetWorkflowRequest.page_size': '1–1,000 steps; 100 when 0.',
-    'raftsched.v1.GetWorkflowRequest.name': "The workflow's name, instead of its id. Since 0.2.0.",
+    'raftsched.v1.GetWorkflowRequest.name': "The workflow's name, instead of its id.",
     'raftsched.v1.Workflow': 'A workflow as a whole.',
     'raftsched.v1.Workflow.name': 'Empty for a workflow that was created by CreateWorkflow. A replaced workflow still shows its name.',
     'raftsched.v1.Workflow.application': 'The application that owns the workflow, if any.',

@@ -107,7 +107,7 @@ class WorkflowServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ListWorkflows(self, request, context):
-        """The calls below exist since 0.2.0. ApplyService.EnsureWorkflow names and replaces workflows.
+        """ApplyService.EnsureWorkflow names and replaces workflows.
 
         Lists workflows, newest first. A page may be short, even empty, and still have a next_page_token.
         """

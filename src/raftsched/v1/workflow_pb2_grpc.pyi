@@ -40,7 +40,7 @@ class WorkflowServiceStub:
     GetWorkflow: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.GetWorkflowRequest, _workflow_pb2.GetWorkflowResponse]
     """Returns the steps in the order of creation, each with its current job. The job is unset once it has been removed."""
     ListWorkflows: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.ListWorkflowsRequest, _workflow_pb2.ListWorkflowsResponse]
-    """The calls below exist since 0.2.0. ApplyService.EnsureWorkflow names and replaces workflows.
+    """ApplyService.EnsureWorkflow names and replaces workflows.
 
     Lists workflows, newest first. A page may be short, even empty, and still have a next_page_token.
     """
@@ -75,7 +75,7 @@ class WorkflowServiceAsyncStub(WorkflowServiceStub):
     GetWorkflow: _aio.UnaryUnaryMultiCallable[_workflow_pb2.GetWorkflowRequest, _workflow_pb2.GetWorkflowResponse]  # type: ignore[assignment]
     """Returns the steps in the order of creation, each with its current job. The job is unset once it has been removed."""
     ListWorkflows: _aio.UnaryUnaryMultiCallable[_workflow_pb2.ListWorkflowsRequest, _workflow_pb2.ListWorkflowsResponse]  # type: ignore[assignment]
-    """The calls below exist since 0.2.0. ApplyService.EnsureWorkflow names and replaces workflows.
+    """ApplyService.EnsureWorkflow names and replaces workflows.
 
     Lists workflows, newest first. A page may be short, even empty, and still have a next_page_token.
     """
@@ -125,7 +125,7 @@ class WorkflowServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _workflow_pb2.ListWorkflowsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_workflow_pb2.ListWorkflowsResponse, _abc.Awaitable[_workflow_pb2.ListWorkflowsResponse]]:
-        """The calls below exist since 0.2.0. ApplyService.EnsureWorkflow names and replaces workflows.
+        """ApplyService.EnsureWorkflow names and replaces workflows.
 
         Lists workflows, newest first. A page may be short, even empty, and still have a next_page_token.
         """

@@ -11,8 +11,8 @@ class Role(StrEnum):
     * EDITOR: May also create, update and delete.
     * ADMIN: May also manage grants, limits, alert channels, members and backups, and act as a worker.
     * WORKER: May run executions, claim dedup keys and read results.
-    * APPLICATION: May do what EDITOR and WORKER may. Needs cluster level 5. Since 0.5.0.
-    * HOST: May only run executions and claim their starts, and reads nothing else. Needs cluster level 6. Since 0.6.0.
+    * APPLICATION: May do what EDITOR and WORKER may.
+    * HOST: May only run executions and claim their starts, and reads nothing else.
     """
 
     __module__ = "raftsched.client.types.access"

@@ -18,19 +18,17 @@ class AlertKind(StrEnum):
     * NO_NEW_WORK: New work is refused, because too many nodes' disks are nearly full.
     * NODE_DOWN: The leader has received nothing from a member for a minute.
     * NODE_BEHIND: A member runs a release that is too old.
-    * GRANT_EXPIRING: A token or another grant expires soon, or has expired within the last day. From cluster level 4
-      on.
+    * GRANT_EXPIRING: A token or another grant expires soon, or has expired within the last day.
     * CLOCK: A node's clock is wrong, or the cluster's replicated clock was set back.
     * NO_QUORUM: The node that serves the request has no leader. This alarm appears only in ListAlerts, because
       recording and delivering it would need a quorum.
     * CREDENTIAL_UNUSABLE: A node has refused a changed certificate, key, CA or cluster secret file, or uses TLS files
-      that do not work. Since 0.4.0.
-    * DISK_FILLING: A member's disk is forecast to be full soon. From cluster level 5 on.
-    * SIZE_BUDGET: The size budget is about to remove history, stays exceeded, or does not fit a disk. From cluster
-      level 5 on.
-    * CIRCUIT_OPEN: A circuit breaker is open. From cluster level 6 on.
+      that do not work.
+    * DISK_FILLING: A member's disk is forecast to be full soon.
+    * SIZE_BUDGET: The size budget is about to remove history, stays exceeded, or does not fit a disk.
+    * CIRCUIT_OPEN: A circuit breaker is open.
     * STANDARD_ERROR: A shell job's command has succeeded, but has written to standard error. Unlike other alarms, it is
-      about a job, and belongs to that job's namespace. It lasts until a later run is clean. From cluster level 7 on.
+      about a job, and belongs to that job's namespace. It lasts until a later run is clean.
     """
 
     __module__ = "raftsched.client.types.alerts"
@@ -63,7 +61,7 @@ class AlertKind(StrEnum):
 class AlertEnd(StrEnum):
     """The reason why an alert was resolved although its condition had not cleared.
 
-    * UNSPECIFIED: The alert is open, its condition has cleared, or it was resolved before the cluster reached level 3.
+    * UNSPECIFIED: The alert is open, its condition has cleared, or the reason was not recorded.
     * JOB_SUCCEEDED: The job has succeeded since, but its dead letters have been neither replayed nor discarded.
     * JOB_ENDED: The job was cancelled, deleted or replaced.
     * UNWATCHED: The rule was changed or deleted, or the job no longer matches it.

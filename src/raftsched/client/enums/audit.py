@@ -9,7 +9,7 @@ class CallerProof(StrEnum):
     * STATED: The client has only stated the name. It is not verified.
     * CERTIFICATE: The name is the subject of the client's certificate.
     * TOKEN: The name is the name of the caller's token.
-    * PROXY: The name is a user name that a trusted proxy has sent. Since 0.3.0.
+    * PROXY: The name is a user name that a trusted proxy has sent.
     """
 
     __module__ = "raftsched.client.types.audit"

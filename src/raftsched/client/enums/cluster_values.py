@@ -12,8 +12,8 @@ class NodeHealth(StrEnum):
     * NOT_A_MEMBER: The node was removed from the cluster, or has not been added yet.
     * JOINING: The node is new or has lost its log, and still lacks committed changes. It is catching up from the other
       nodes, and does not add to the cluster's fault tolerance until it has done so.
-    * BEHIND: The node has not caught up with the leader yet, or lags by more than 3 s. Since 0.3.0.
-    * STALLED: The node's disk or its core thread has hung for more than 3 s. The node refuses calls. Since 0.3.0.
+    * BEHIND: The node has not caught up with the leader yet, or lags by more than 3 s.
+    * STALLED: The node's disk or its core thread has hung for more than 3 s. The node refuses calls.
     """
 
     __module__ = "raftsched.client.types.cluster_values"

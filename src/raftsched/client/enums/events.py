@@ -12,7 +12,7 @@ class EventType(StrEnum):
     * JOB_COMPLETED: A recurring job's schedule has ended, or the job has run max_runs times.
     * JOB_DELETED: A caller deleted the job, or retention removed it.
     * JOB_SKIPPED: One or more occurrences of the job were skipped.
-    * JOB_BLOCKED: An UPSTREAM_FAILED job waits for its upstreams again. Sent from cluster level 3 on.
+    * JOB_BLOCKED: An UPSTREAM_FAILED job waits for its upstreams again.
     * ALERT_RAISED: An alert or a cluster alarm was raised, or resolved.
     """
 

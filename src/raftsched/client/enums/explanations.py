@@ -11,15 +11,15 @@ class ExplainReason(StrEnum):
       jobs.
     * CLOCK_AHEAD: The replicated clock is ahead of the real time, and stands still until the real time catches up.
     * NODE_OVERLOADED: Ready or due work waits while a node cannot keep up with its workers, so more workers would not
-      help. Since 0.5.0.
+      help.
     * QUEUE_PAUSED: The queue of the ready execution is paused.
     * NO_WORKER: No worker serves the execution's queue and namespace, or none accepts so large a payload.
     * NO_HANDLER: Workers serve the queue, but none has the handler.
     * WORKERS_DRAINING: All suitable workers are shutting down.
     * LIMIT_FULL: The concurrency limit of a queue, tenant or handler is reached.
     * RATE_LIMITED: A rate limit is reached.
-    * HANDLER_PACED: The attempts of the handler keep failing, so only a few start until one succeeds. Since 0.6.0.
-    * CIRCUIT_OPEN: The circuit breaker of a queue, tenant or handler is open. Since 0.6.0.
+    * HANDLER_PACED: The attempts of the handler keep failing, so only a few start until one succeeds.
+    * CIRCUIT_OPEN: The circuit breaker of a queue, tenant or handler is open.
     * CONCURRENCY_KEY_TAKEN: Other executions have used up the limit of the concurrency key.
     * SUSPECTED: Workers crashed while they had leased the execution, so it waits for a worker that runs little else.
     * HIGHER_PRIORITY_FIRST: Executions with a higher priority wait for the same workers.
@@ -31,17 +31,16 @@ class ExplainReason(StrEnum):
     * SUCCEEDED: The execution has succeeded.
     * FAILED: The execution became a dead letter.
     * CANCELLED: The job or the execution was cancelled, or a deployment has replaced or pruned the job.
-    * WAITS_FOR_CHILDREN: The execution waits for its children; `blocking_job_ids` names some. Since 0.4.0.
-    * WAITS_FOR_SIGNAL: The execution waits for a signal, and times out at `until`. Since 0.4.0.
+    * WAITS_FOR_CHILDREN: The execution waits for its children; `blocking_job_ids` names some.
+    * WAITS_FOR_SIGNAL: The execution waits for a signal, and times out at `until`.
     * WAITS_FOR_KEY: Another job with the same job key must end first, with its descendants and its cancelled handlers.
-      Since 0.4.0.
-    * MERGED: Only in `also`: the job stands for several sends with its job key. Since 0.4.0.
-    * JOURNAL_WARNING: Only in `also`: a run has made a mistake that would have failed a strict handler. Since 0.5.0.
+    * MERGED: Only in `also`: the job stands for several sends with its job key.
+    * JOURNAL_WARNING: Only in `also`: a run has made a mistake that would have failed a strict handler.
     * SIGNAL_TOO_LATE: Only in `also`: a signal came after its wait had timed out, and the handler had gone on without
-      it. Since 0.5.0.
-    * WORKER_EJECTED: A worker gets only probes, because its last attempts of the handler failed. Since 0.6.0.
+      it.
+    * WORKER_EJECTED: A worker gets only probes, because its last attempts of the handler failed.
     * WORKER_ABSENT: A run that starts at most once, or a Celery task, has begun, and its worker is silent. The cluster
-      gives it up at `until`. Since 0.6.0.
+      gives it up at `until`.
     * NOT_DUE: The job is not due yet.
     * JITTER: The scheduled time has come, but the job's jitter delays it.
     * FIRE_BACKLOG: The job is due, and the cluster has not fired it yet.

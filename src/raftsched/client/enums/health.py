@@ -25,23 +25,20 @@ class HealthProblemKind(StrEnum):
     * NO_WORKER: Executions are waiting in a queue that is not paused, but that no worker serves.
     * NO_HANDLER: Executions wait for a handler that no worker of their queue has.
     * WORKER_EJECTED: A worker is proven broken: it keeps failing while other workers succeed. It gets only probes.
-      Since 0.6.0.
-    * WORKER_PROBED: A worker gets only probes, since its last attempts failed. The jobs may be at fault. Since 0.7.0.
-    * HANDLER_PACED: A handler is paced, because its attempts keep failing. Since 0.7.0.
-    * WORKER_ABSENT: A worker is silent, and the cluster waits for its runs that start at most once. Since 0.6.0.
-    * WORKER_STALLED: A worker's heartbeats arrive, but its results do not. Since 0.7.0.
-    * LINK: The network link between two voters is down or loses packets, though both are running. Since 0.7.0.
-    * STANDARD_ERROR: A shell job's command has succeeded, but has written to standard error. Since 0.7.0.
+    * WORKER_PROBED: A worker gets only probes, since its last attempts failed. The jobs may be at fault.
+    * HANDLER_PACED: A handler is paced, because its attempts keep failing.
+    * WORKER_ABSENT: A worker is silent, and the cluster waits for its runs that start at most once.
+    * WORKER_STALLED: A worker's heartbeats arrive, but its results do not.
+    * LINK: The network link between two voters is down or loses packets, though both are running.
+    * STANDARD_ERROR: A shell job's command has succeeded, but has written to standard error.
     * WORKER_WARNING: A worker reports a fault of its own configuration, such as a bad line in an environment file.
-      Since 0.7.0.
     * FAILING: Jobs are being retried, or have a dead letter and no success since.
     * DEAD_LETTERS: Executions have failed permanently.
     * ALERT: A rule has open alerts.
     * NODE_OVERLOADED: A member cannot keep up with its workers, so more workers would not help. It is still SERVING.
-      Since 0.5.0.
-    * DISK_FILLING: A member's disk will soon be full, if the state keeps growing as it does. Since 0.5.0.
-    * SIZE_BUDGET: The size budget is about to remove history, stays exceeded, or does not fit a disk. Since 0.5.0.
-    * UNREGISTERED_SCHEDULE: A running worker has a task whose schedule it could not register. Since 0.5.0.
+    * DISK_FILLING: A member's disk will soon be full, if the state keeps growing as it does.
+    * SIZE_BUDGET: The size budget is about to remove history, stays exceeded, or does not fit a disk.
+    * UNREGISTERED_SCHEDULE: A running worker has a task whose schedule it could not register.
     """
 
     __module__ = "raftsched.client.types.health"

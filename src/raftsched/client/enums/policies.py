@@ -46,8 +46,7 @@ class OverlapPolicy(StrEnum):
     * ALLOW: The occurrence runs. If overlap_limit executions are unfinished, it is recorded as skipped.
     * QUEUE: The occurrence waits for earlier ones to finish. If overlap_limit occurrences are already waiting, it is
       recorded as skipped.
-    * REPLACE: The unfinished executions are cancelled, and the occurrence runs. Since 0.6.0, it waits for replays
-      instead.
+    * REPLACE: The unfinished executions are cancelled, and the occurrence runs. It waits for replays instead.
     """
 
     __module__ = "raftsched.client.types.policies"
@@ -123,7 +122,7 @@ class DependencyRule(StrEnum):
     * ANY_SUCCESS: At least one upstream has succeeded. The job does not run if all upstreams end without a success.
     * NONE_FAILED: Every upstream has succeeded or was skipped. The job does not run if an upstream fails.
     * ANY_FAILED: At least one upstream has failed. The job does not run if all upstreams end without a failure. No job
-      can depend on such an error step. Needs cluster level 4.
+      can depend on such an error step.
     """
 
     __module__ = "raftsched.client.types.policies"
