@@ -53,7 +53,7 @@ def test_problems_come_first_as_on_the_command_line(visitor: Visitor, shop: Shop
     visitor.main.get_by_role("link", name="web1", exact=True).click()
     visitor.sees("1 problem in 1 job", f"no worker takes mail.send from the queue {name}")
 
-    # A node of release 0.6.0 does not judge hosts.
+    # The page says what it lacks if the hosts cannot be read.
     visitor.expected_statuses.add(404)
     visitor.page.route("**/api/hosts?*", lambda route: route.fulfill(status=404, json={"detail": "no such route"}))
     visitor.sees("Missing workers and paused queues are not shown", "Skipped")

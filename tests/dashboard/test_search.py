@@ -1,7 +1,6 @@
 """The search box finds a job by what its sender knows, and lists show the job's key and arguments."""
 
 import json
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -9,10 +8,8 @@ from playwright.sync_api import Route, expect
 
 from raftsched.client import SyncClient
 from raftsched.client.types.key_values import KeyWrite
-from tests.dashboard.shop import Shop, empty_shop, from_now
+from tests.dashboard.shop import Shop, empty_shop
 from tests.dashboard.visitor import Visitor
-from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import RELEASES
 from tests.waiting import until
 
 pytestmark = pytest.mark.cluster
@@ -145,36 +142,3 @@ def test_a_long_search_is_stopped_continued_and_abandoned(visitor: Visitor, tmp_
         expect(visitor.row("").locator(".arguments")).to_have_text(['"the newer needle"', '"the older needle"'])
         expect(visitor.main.get_by_role("progressbar")).to_have_count(0)
         page.close()
-
-
-@pytest.mark.soak
-@pytest.mark.parametrize("screen", ["desktop"])
-def test_lists_work_while_a_balancer_reaches_a_node_of_0_4_0(visitor: Visitor, tmp_path: Path) -> None:
-    (earlier,) = (release for release in RELEASES if str(release) == "0.4.0")
-    with closing(MixedCluster(tmp_path / "cluster", nodes=2)) as cluster:
-        cluster.install(1, earlier.python)
-        cluster.install(2, NEW)
-        shop, url = Shop(cluster.start()), cluster.http_url(2)
-        cluster.wait_level(4)
-        until(lambda: (seen := cluster.status(2)) and all(node.http_url for node in seen.nodes), "both URLs are known")
-        job = shop.job("invoice-4711", run_at=from_now(days=9))
-        shop.call("POST", f"jobs/{job}:trigger")
-        send(shop, "ship", {"order": 4711}, delay="86400s")
-
-        def to_earlier_node(route: Route) -> None:
-            headers = {name: value for name, value in route.request.headers.items() if name != "origin"}
-            route.fulfill(response=route.fetch(url=route.request.url.replace(url, shop.url), headers=headers))
-
-        visitor.page.route(lambda path: path.startswith(f"{url}/api/") and "/events" not in path, to_earlier_node)
-        views = {"failures?job=4711": "No failure matches", f"jobs/{job}": "History", "runs?q=4711": "invoice-4711"}
-        for view, text in (views | {"jobs?q=4711": "invoice-4711"}).items():
-            visitor.open(url, view)
-            visitor.sees(text)
-        expect(visitor.main.get_by_role("searchbox")).to_have_attribute("placeholder", "Job name or step")
-        expect(visitor.row("")).to_have_count(1)
-        visitor.press("Pause")
-        visitor.sees("Found 1 job", within=visitor.dialog)
-        visitor.confirm("Pause them")
-        visitor.sees("Pause jobs: 1 of 1", "Name contains: 4711", within=visitor.card("Bulk actions"))
-        visitor.page.unroute_all(behavior="ignoreErrors")
-        visitor.page.close()

@@ -29,10 +29,9 @@ export function mergedGroups(parts) {
 
 /** @param {Api.FailureGroup[]} same */
 function mergedWorkers(same) {
-  // A node before 0.6.0 names no workers.
-  const named = same.flatMap(({ workers }) => workers ?? []);
+  const named = same.flatMap(({ workers }) => workers);
   const workers = [...Map.groupBy(named, ({ name }) => name)]
     .map(([name, parts]) => ({ name, count: sum(parts, ({ count }) => count) }))
     .sort((one, other) => other.count - one.count);
-  return { workers, worker_count: Math.max(workers.length, ...same.map(({ worker_count }) => worker_count ?? 0)) };
+  return { workers, worker_count: Math.max(workers.length, ...same.map(({ worker_count }) => worker_count)) };
 }

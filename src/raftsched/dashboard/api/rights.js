@@ -20,7 +20,7 @@ export const currentUser = () => response.data;
 export const isUserKnown = () => !response.pending;
 
 /**
- * Whether the user may make this call. Allows every call if the node has no /api/whoami, as in older releases.
+ * Whether the user may make this call. If /api/whoami has failed, the API decides, so every call is offered.
  * @param {Api.CallName} name
  */
 export const may = (name) =>

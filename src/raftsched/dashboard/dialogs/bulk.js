@@ -15,7 +15,6 @@ import { action } from "../ui/action.js";
 import { visible } from "../ui/data.js";
 import { openDialog } from "../ui/dialog.js";
 import { field } from "../ui/fields.js";
-import { isLevelKnown } from "../ui/job-search.js";
 import { code, facts, notice } from "../ui/layout.js";
 import { conditions } from "../ui/selection.js";
 import { WITHOUT_A_STEP } from "./end-job.js";
@@ -81,13 +80,11 @@ const SINGLE_CALLS = {
 };
 
 /**
- * Returns the button that opens the dialog. The meaning of a search depends on the cluster's level, so the button waits
- * for that, as the list does.
+ * Returns the button that opens the dialog.
  * @param {string} label @param {keyof typeof KINDS} kind @param {Listed} listed
  * @param {string} [about] a description of the selection, for a filter that is not readable by itself
  */
 export function bulkAction(label, kind, listed, about) {
-  if (!isLevelKnown()) return undefined;
   return action(label, SINGLE_CALLS[kind], () => openBulkDialog(kind, listed, about), {
     variant: KINDS[kind].final ? "bad" : undefined,
     about,
@@ -195,8 +192,7 @@ async function runCount(count, request, signal) {
       data.expected += page.count;
       data.newest_id = page.newest_id;
       data.due_jobs ??= page.due_jobs;
-      // A node before 0.6.0 sends no matches.
-      for (const one of page.matches ?? []) matches.set(one.text, (matches.get(one.text) ?? 0) + one.count);
+      for (const one of page.matches) matches.set(one.text, (matches.get(one.text) ?? 0) + one.count);
       for (const id of page.example_ids) ids.add(id);
       count.searched = page.progress?.fraction ?? 0;
       cursor = page.next_cursor ?? "";

@@ -76,7 +76,7 @@ function openReplayDialog(run) {
         ),
     ];
   }
-  // Nothing is replayed before its preview is shown. A node of an earlier release has none, but replays plainly.
+  // Nothing is replayed before its preview is shown. Only a plain replay may go on if the preview has failed.
   function ready() {
     const { data, problem } = preview(chosen());
     return startsOver() || !!data || (!chosen() && !!problem);

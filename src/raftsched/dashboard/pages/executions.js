@@ -8,16 +8,7 @@ import { bulkProgress } from "../panels/bulk-actions.js";
 import { executionTable } from "../panels/execution-table.js";
 import { explainSearchedTask } from "../panels/explanation.js";
 import { chip, chosen, exactFilter, filter, filters, period, since } from "../ui/filters.js";
-import {
-  asQuery,
-  findsWaitingFlows,
-  isLevelKnown,
-  isSearching,
-  jobSearch,
-  previews,
-  searchFields,
-  searchOptions,
-} from "../ui/job-search.js";
+import { asQuery, isSearching, jobSearch, searchFields, searchOptions } from "../ui/job-search.js";
 import { empty, heading, link, sheet } from "../ui/layout.js";
 import { PAGE_SIZE, paged } from "../ui/loaded.js";
 
@@ -33,11 +24,10 @@ const STATUSES = {
   cancelled: ["CANCELLED"],
 };
 
-/** @param {string | undefined} kind */
-function statusChoices(kind) {
-  const offered = Object.keys(STATUSES).filter((key) => key !== "flows_waiting" || key === kind || findsWaitingFlows());
-  return { "": "Any status", ...Object.fromEntries(offered.map((key) => [key, words(key)])) };
-}
+const STATUS_CHOICES = {
+  "": "Any status",
+  ...Object.fromEntries(Object.keys(STATUSES).map((key) => [key, words(key)])),
+};
 
 export function executionsPage() {
   const { q, namespace, handler, queue, cause, error_contains, parent, cursor } = route().query;
@@ -54,8 +44,13 @@ export function executionsPage() {
     statuses: kind ? STATUSES[kind] : undefined,
     unresolved: kind === "unresolved",
   };
-  const page = { waiting_flows: kind === "flows_waiting" || undefined, limit: PAGE_SIZE, cursor, ...previews() };
-  const options = { typed: true, waits: !isLevelKnown(), ...searchOptions() };
+  const page = {
+    waiting_flows: kind === "flows_waiting" || undefined,
+    limit: PAGE_SIZE,
+    cursor,
+    payload_previews: true,
+  };
+  const options = { typed: true, ...searchOptions() };
   const list = () => read("GET /api/executions", { ...asQuery(executions), ...page }, options);
   const reading = list();
   // A bulk action cannot select the waiting flows: it would also cancel the executions that only snooze.
@@ -68,7 +63,7 @@ export function executionsPage() {
     }),
     filters(
       jobSearch(),
-      filter("Status", "status", { choices: statusChoices(kind) }),
+      filter("Status", "status", { choices: STATUS_CHOICES }),
       period(),
       exactFilter("handler"),
       exactFilter("queue"),

@@ -19,11 +19,8 @@ import { chip, exactFilter, filter, filters, period, since } from "../ui/filters
 import {
   argumentsLine,
   asQuery,
-  isLevelKnown,
   isSearching,
   jobSearch,
-  previews,
-  ranked,
   searchedText,
   searchFields,
   searchOptions,
@@ -48,8 +45,8 @@ export function failuresPage() {
     failure_group: cause,
     since: since(isSearching(JOB)),
   };
-  const request = { ...asQuery(executions), ...previews(), ...ranked() };
-  const options = { typed: true, all: true, pages: 20, waits: !isLevelKnown(), ...searchOptions(JOB) };
+  const request = { ...asQuery(executions), payload_previews: true, ranked: true };
+  const options = { typed: true, all: true, pages: 20, ...searchOptions(JOB) };
   const list = () => read("GET /api/failure-groups", request, options);
   const reading = list();
   const listed = { executions, list };

@@ -12,7 +12,6 @@ import { duration, ms } from "../lib/time.js";
 import { commandOf } from "../panels/command.js";
 import { visible } from "../ui/data.js";
 import { chip, exactFilter, filters, pairFilter } from "../ui/filters.js";
-import { findsHostJobs, isLevelKnown } from "../ui/job-search.js";
 import { empty, heading, link, NOTHING, notice, prose, sheet } from "../ui/layout.js";
 import { loaded, searchState } from "../ui/loaded.js";
 import { alertLine, inNamespace, jobName } from "../ui/names.js";
@@ -39,7 +38,7 @@ export function hostsPage() {
   const labels = [name && `${DECLARED_AS_LABEL}=${name}`, label].filter((one) => !!one).map(String);
   const listsJobs = !!(labels.length || host || handler);
   const where = { namespace, queue: host, handler, labels, recurring: !labels.length };
-  const byName = !(search || label || handler) && findsHostJobs() && !canSearchAllJobs();
+  const byName = !(search || label || handler) && !canSearchAllJobs();
   const pages = byName || labels.length || host ? Number.POSITIVE_INFINITY : UNFILTERED_PAGES;
   const jobs = read(
     "GET /api/jobs",
@@ -49,7 +48,7 @@ export function hostsPage() {
       recent_runs: listsJobs ? SMALL_RIBBON_CELLS : RECENT_RUNS,
       limit: API_PAGE_SIZE,
     },
-    { ...WHOLE_LIST, typed: true, pages, waits: !isLevelKnown() },
+    { ...WHOLE_LIST, typed: true, pages, waits: status().pending },
   );
   // Until the first page has arrived, the jobs are those of the previous filter.
   const isCurrent = !!jobs.pages;
@@ -106,7 +105,7 @@ function canSearchAllJobs() {
 }
 
 /**
- * Asks the node whether the hosts of these jobs can run them. A node before 0.7.0 responds with 404.
+ * Asks the node whether the hosts of these jobs can run them.
  * @param {Api.Job[]} jobs
  */
 function readHosts(jobs) {

@@ -16,11 +16,9 @@ import { chip, chosen, exactFilter, filter, filters } from "../ui/filters.js";
 import {
   argumentsLine,
   asQuery,
-  isLevelKnown,
   isSearching,
   jobSearch,
   namedValue,
-  previews,
   searchFields,
   searchOptions,
 } from "../ui/job-search.js";
@@ -75,8 +73,8 @@ export function jobsPage() {
   };
   const orders = isSearching() ? SEARCH_ORDERS : ORDERS;
   const order = isSearching() ? (chosen("order", SEARCH_ORDERS) ?? "NEWEST") : chosen("order", ORDERS);
-  const page = { order, recent_runs: SMALL_RIBBON_CELLS, limit: PAGE_SIZE, cursor, ...previews() };
-  const options = { typed: true, everyMs: 3000, waits: !isLevelKnown(), ...searchOptions() };
+  const page = { order, recent_runs: SMALL_RIBBON_CELLS, limit: PAGE_SIZE, cursor, payload_previews: true };
+  const options = { typed: true, everyMs: 3000, ...searchOptions() };
   const list = () => read("GET /api/jobs", { ...asQuery(where), ...page }, options);
   const reading = list();
   const selection = { jobs: where, list };

@@ -15,7 +15,6 @@ import { health } from "../panels/health.js";
 import { loadAhead } from "../panels/load-ahead.js";
 import { queueTable } from "../panels/queue-table.js";
 import { slowerTasks } from "../panels/slowdowns.js";
-import { findsWaitingFlows, isLevelKnown, previews } from "../ui/job-search.js";
 import { card, empty, heading, link, notice, sheet } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
 import { executionName } from "../ui/names.js";
@@ -64,7 +63,7 @@ export function overviewPage() {
  * workers, because those span all namespaces.
  */
 function namespaceOverview() {
-  const latest = read("GET /api/executions", { limit: 2 * ROWS, ...previews() }, { ...RARELY, waits: !isLevelKnown() });
+  const latest = read("GET /api/executions", { limit: 2 * ROWS, payload_previews: true }, RARELY);
   return [
     heading("Overview", { detail: `In the namespace ${ownNamespace()}` }),
     loaded(openAlerts(), ({ items }) =>
@@ -133,8 +132,7 @@ function figures(load, slowest) {
       href("failures"),
       cluster.dead_letters > 0 && "bad",
     ),
-    findsWaitingFlows() &&
-      (load.waiting_flows > 0 || load.more_waiting_flows) &&
+    (load.waiting_flows > 0 || load.more_waiting_flows) &&
       figure(
         "Flows waiting",
         `${count(load.waiting_flows)}${load.more_waiting_flows ? "+" : ""}`,

@@ -1,6 +1,5 @@
 // The Tasks page, which compares each handler's figures with those of the day before, and the page of one handler.
 
-import { status } from "../api/cluster.js";
 import { barChart } from "../charts/bars.js";
 import { sparkline } from "../charts/sparkline.js";
 import { h } from "../lib/dom.js";
@@ -9,15 +8,7 @@ import { SHELL_HANDLER } from "../lib/host-status.js";
 import { route } from "../lib/route.js";
 import { isPhone } from "../lib/screen.js";
 import { clock, DAY_MS, day, duration, durationMs, moment, ms } from "../lib/time.js";
-import {
-  readStats,
-  STATS_LEVEL,
-  slowdownBadge,
-  slowdownText,
-  taskKey,
-  taskLink,
-  timesSlower,
-} from "../panels/slowdowns.js";
+import { readStats, slowdownBadge, slowdownText, taskKey, taskLink, timesSlower } from "../panels/slowdowns.js";
 import { chosen, exactFilter, filter, filters, search } from "../ui/filters.js";
 import { card, empty, heading, link, notice, sheet } from "../ui/layout.js";
 import { loaded, PAGE_SIZE, paged } from "../ui/loaded.js";
@@ -62,7 +53,7 @@ export function tasksPage() {
       filter("Period", "period", { choices: PERIODS }),
       exactFilter("namespace"),
     ),
-    sheet(tooEarly() || paged(reading, none, taskTable)),
+    sheet(paged(reading, none, taskTable)),
   ];
 }
 
@@ -84,15 +75,14 @@ export function taskPage(handler) {
       link("Executions of this task", "runs", where),
       link("Failed executions", "runs", { ...where, status: "unresolved" }),
     ),
-    tooEarly() ||
-      loaded(reading, ({ items: [task], periods }) =>
-        task && periods
-          ? [
-              task.slowdown && notice("warn", timesSlower(task.slowdown), slowdownText(task.slowdown)),
-              h("div.pairs", {}, charts(task, periods), comparison(task, periods)),
-            ]
-          : sheet(empty("This task has not run recently")),
-      ),
+    loaded(reading, ({ items: [task], periods }) =>
+      task && periods
+        ? [
+            task.slowdown && notice("warn", timesSlower(task.slowdown), slowdownText(task.slowdown)),
+            h("div.pairs", {}, charts(task, periods), comparison(task, periods)),
+          ]
+        : sheet(empty("This task has not run recently")),
+    ),
   ];
 }
 
@@ -102,10 +92,6 @@ export function taskPage(handler) {
  */
 const commandsLink = ({ handler, namespace }) =>
   handler === SHELL_HANDLER && link("Each command's runs", "hosts", { handler, namespace });
-
-const tooEarly = () =>
-  (status().data?.level ?? STATS_LEVEL) < STATS_LEVEL &&
-  empty(`The history of tasks begins when the cluster reaches level ${STATS_LEVEL}`);
 
 /** @param {Api.HandlerPeriods} periods */
 function periodNames({ before_time, start_time, end_time }) {

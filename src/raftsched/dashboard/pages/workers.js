@@ -6,7 +6,6 @@ import { count, plural } from "../lib/format.js";
 import { SHELL_HANDLER } from "../lib/host-status.js";
 import { route } from "../lib/route.js";
 import { closeCircuitButton } from "../panels/circuits.js";
-import { findsHostJobs } from "../ui/job-search.js";
 import { empty, heading, prose, sheet } from "../ui/layout.js";
 import { PAGE_SIZE, paged } from "../ui/loaded.js";
 import { queueLink } from "../ui/names.js";
@@ -43,12 +42,12 @@ function workerStatus({ name, draining, ejected_handlers: ejected, absent_since,
 function noWorkersOf(queue) {
   // A filter by queue is refused if no job has ever used that queue.
   const request = { host_jobs: true, name_contains: `${queue}/` };
-  const jobs = findsHostJobs() ? read("GET /api/jobs", request, { once: true }) : undefined;
-  const isHost = jobs?.data?.items.some((job) => job.queue === queue && job.handler === SHELL_HANDLER);
+  const jobs = read("GET /api/jobs", request, { once: true });
+  const isHost = jobs.data?.items.some((job) => job.queue === queue && job.handler === SHELL_HANDLER);
   const advice = isHost
     ? `On the host, run \`systemctl start raftsched-host\`, or \`raftsched worker --shell --queue ${queue}\`.`
     : `Start one with \`raftsched worker MODULE:APP --queue ${queue}\`.`;
-  return empty("No worker serves this queue", !jobs?.pending && prose(advice));
+  return empty("No worker serves this queue", !jobs.pending && prose(advice));
 }
 
 /** @param {string} [queue] */

@@ -8,7 +8,6 @@ import { h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { SHELL_HANDLER } from "../lib/host-status.js";
 import { icon } from "../ui/icon.js";
-import { isLevelKnown, ranked } from "../ui/job-search.js";
 import { link, NOTHING, prose } from "../ui/layout.js";
 import { className, inNamespace, latestMessage, stepName } from "../ui/names.js";
 import { table, twoLines } from "../ui/table.js";
@@ -17,14 +16,9 @@ import { ago } from "../ui/times.js";
 const SHOWN_CAUSES = 7;
 const NAMED_WORKERS = 2;
 
-/** Reads the largest failure groups. Below level 6, they are counted among the newest executions only. */
+/** Reads the largest failure groups. */
 export function largestCauses() {
-  const asked = ranked();
-  const reading = read(
-    "GET /api/failure-groups",
-    { ...asked, limit: asked.ranked && SHOWN_CAUSES },
-    { pages: 1, everyMs: asked.ranked ? 0 : 9000, waits: !isLevelKnown() },
-  );
+  const reading = read("GET /api/failure-groups", { ranked: true, limit: SHOWN_CAUSES }, { pages: 1 });
   return { reading, groups: mergedGroups(reading.data?.items ?? []).slice(0, SHOWN_CAUSES) };
 }
 

@@ -46,14 +46,10 @@ export function health() {
   // If the node is unreachable, shell/frame.js already reports that.
   if (status().problem) return undefined;
   if (data?.problems.length || causes.groups.length) return problemList(data?.problems ?? [], causes);
-  if (problem) {
-    const reason = problem.status === 404 ? "Only nodes of release 0.3.0 or later report it." : problem.message;
-    return unknown(sentence(reason));
-  }
+  if (problem) return unknown(sentence(problem.message));
   if (!data) return undefined;
   if (data.verdict !== "HEALTHY") return unknown(data.summary);
-  // A member that runs an older release reports its health to the browser, but not to the node that computed the
-  // verdict.
+  // A member may have told the browser of a problem that the node which computed the verdict has not heard of yet.
   const unhealthy = members().find(({ ownStatus }) => ownStatus && ownStatus.health !== "SERVING");
   const { storage } = data;
   const isNotable = storage?.evicted_until_time || storage?.disks.some(({ full_time }) => full_time);

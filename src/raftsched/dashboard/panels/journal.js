@@ -141,7 +141,7 @@ const quoted = (name) => `“${name}”`;
  */
 function entryStatus(run, { type, outcome, signals }) {
   if (type !== "STEP" && type !== "WAIT") return null;
-  // Below level 8, a sleep ends as a timeout.
+  // In rows that earlier releases wrote, a sleep ends as a timeout.
   if (outcome === "TIMED_OUT" && isSleep(signals[0])) return "DONE";
   if (outcome !== "PENDING") return type === "WAIT" && outcome === "FAILED" ? "CHILD_FAILED" : outcome;
   if (type === "WAIT") return hasEnded(run) ? "NO_OUTCOME" : "PENDING";

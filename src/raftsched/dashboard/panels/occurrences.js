@@ -8,7 +8,7 @@ import { plural, words } from "../lib/format.js";
 import { href, hrefWith, route, updateQuery } from "../lib/route.js";
 import { DAY_MS, day, fromWallTime, iso, moment, ms, now, wallTime } from "../lib/time.js";
 import { control } from "../ui/fields.js";
-import { argumentsLine, isLevelKnown, previews } from "../ui/job-search.js";
+import { argumentsLine } from "../ui/job-search.js";
 import { card } from "../ui/layout.js";
 import { loaded, paged } from "../ui/loaded.js";
 import { badge, executionStatus, skipReason } from "../ui/status.js";
@@ -93,11 +93,7 @@ export function occurrences({ job_id }) {
 
 /** @param {Api.Calls["GET /api/jobs/{job_id}/occurrences"]["request"]} request */
 function readOccurrences(request) {
-  return read(
-    "GET /api/jobs/{job_id}/occurrences",
-    { ...request, limit: CELLS, ...previews() },
-    { waits: !isLevelKnown() },
-  );
+  return read("GET /api/jobs/{job_id}/occurrences", { ...request, limit: CELLS, payload_previews: true });
 }
 
 /** @param {Api.Occurrence} occurrence @returns {import("../charts/ribbon.js").Cell} */

@@ -1,6 +1,5 @@
 // Charts a queue's last 24 hours: successes, failures, waiting times and durations.
 
-import { status } from "../api/cluster.js";
 import { read } from "../api/readings.js";
 import { ceiling, plot } from "../charts/plot.js";
 import { h } from "../lib/dom.js";
@@ -15,14 +14,10 @@ import { loaded } from "../ui/loaded.js";
  */
 /** @typedef {{value: number, peak?: number, text: string}} Bar `peak` is drawn pale, behind the value */
 
-const FIRST_LEVEL = 3;
 const MIN_HEIGHT = 2;
 
 /** @param {string} name */
 export function queueHistory(name) {
-  const level = status().data?.level;
-  if (level === undefined) return undefined;
-  if (level < FIRST_LEVEL) return none(`The history begins when the cluster reaches level ${FIRST_LEVEL}`);
   return loaded(read("GET /api/queues/{name}/history", { name }, { everyMs: 4000 }), ({ steps, step_length }) => {
     const stepMs = durationMs(step_length);
     const shown = steps.slice(-DAY_MS / stepMs);

@@ -1,6 +1,5 @@
 // Reads the statistics of handlers, and describes those that have become slower.
 
-import { status } from "../api/cluster.js";
 import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
@@ -9,13 +8,11 @@ import { card, link } from "../ui/layout.js";
 import { inNamespace } from "../ui/names.js";
 import { table, twoLines } from "../ui/table.js";
 
-export const STATS_LEVEL = 6;
 const ROWS = 3;
 
 /** @param {Api.Calls["GET /api/handler-stats"]["request"]} request @param {import("../api/readings.js").Options} options */
 export function readStats(request, options) {
-  const waits = (status().data?.level ?? 0) < STATS_LEVEL;
-  return read("GET /api/handler-stats", request, { pages: 1, waits, ...options });
+  return read("GET /api/handler-stats", request, { pages: 1, ...options });
 }
 
 /** @param {Api.HandlerStats} task */
