@@ -10,7 +10,6 @@ from raftsched.cli.jobs.commands import create, job_spec
 from raftsched.client import Client, JobSpec
 from raftsched.client.messages import convert
 from raftsched.client.messages.plain_settings import DURATIONS, ENUMS, SCALARS
-from raftsched.inputs import setting_table
 from raftsched.inputs.setting_table import read_from_table
 from raftsched.inputs.settings import job_settings, profile_bytes
 from raftsched.internal.v1 import command_pb2
@@ -61,22 +60,8 @@ def test_an_option_reaches_the_profile_and_comes_back(setting: Setting) -> None:
     assert getattr(convert.job_value(response), setting.name) == expected
 
 
-def test_a_setting_has_the_level_of_the_first_release_that_knows_it() -> None:
-    first_levels = {}
-    for release in reversed(RELEASES):
-        api = release.document("surface")["api"]
-        first_levels |= {one[0]: release.level for key, one in api.items() if key.startswith("field raftsched.v1.Job ")}
-    for setting in SETTINGS:
-        assert first_levels.get(setting.name.partition(".")[0], levels.HIGHEST) == setting.level, setting.name
-
-
-def test_a_setting_is_refused_below_its_level_in_any_command(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(setting_table, "SETTINGS", [Setting("max_runs", "max_runs", level=levels.LEVEL_3)])
-    monkeypatch.setattr(setting_table, "_NEWEST_LEVEL", levels.LEVEL_3)
-    plain, new = ({"profiles": [command_pb2.Profile(max_runs=runs).SerializeToString()]} for runs in (0, 5))
-    assert setting_table.level_refusal(command_pb2.Command(create_jobs=plain), levels.LEVEL_2) is None
-    for parts in ({"create_jobs": new}, {"update_job": {"settings": new}}, {"ensure": {"create": new}}):
-        command = command_pb2.Command(**parts)
-        assert setting_table.level_refusal(command, levels.LEVEL_3) is None
-        refusal = setting_table.level_refusal(command, levels.LEVEL_2)
-        assert (refusal.reason, refusal.field) == ("NODE_TOO_OLD", "max_runs")
+def test_the_nodes_of_the_lowest_level_know_every_setting() -> None:
+    """They would store a new setting and ignore it. So exempt one here only if `levels.require` refuses it."""
+    api = next(release for release in RELEASES if release.level == levels.LOWEST).document("surface")["api"]
+    known = {one[0] for key, one in api.items() if key.startswith("field raftsched.v1.Job ")}
+    assert {setting.name.partition(".")[0] for setting in SETTINGS} <= known

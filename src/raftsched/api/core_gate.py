@@ -25,7 +25,7 @@ from raftsched.api.calls.trace_context import trace_of
 from raftsched.api.jobs.interning_ahead import interning_commands, profiles_of
 from raftsched.api.ports import Core, ResultReader
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import (
     NodeDiverged,
     NodeDraining,
@@ -283,11 +283,13 @@ class CoreGate:
     async def _catch_up(self) -> int:
         async with asyncio.timeout(MAX_CATCH_UP_WAIT_S):
             known = await self._core.status()
-            # If the node cannot reach a leader, its stale state is good enough for a non-linearizable read.
-            index = known.commit_index if known.is_cut_off else await self._barrier.index()
+            # If the node cannot reach a leader, its stale state is good enough for a non-linearizable read, unless it
+            # has not even applied the log's first entry.
+            stays_stale = known.is_cut_off and self._core.machine.level >= levels.LOWEST
+            index = known.commit_index if stays_stale else await self._barrier.index()
             if self._core.machine.committed_index < index:
                 await self._core.committed(index)
-        if not known.is_cut_off:
+        if not stays_stale:
             self._was_current = True
         return index
 

@@ -6,6 +6,7 @@ Concurrent reads share a read barrier, but never a barrier that started before t
 import asyncio
 import gc
 from datetime import timedelta
+from pathlib import Path
 from unittest.mock import Mock
 
 import grpc
@@ -15,9 +16,10 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from raftsched.api import core_gate
 from raftsched.api.core_gate import SharedBarrier
 from raftsched.client import Client, NameTaken
+from raftsched.model import levels
 from raftsched.model.errors import NoQuorum
-from raftsched.v1 import cluster_pb2, execution_pb2, job_pb2
-from tests.unit.api.support import START_MS, Api, Refused, another_node, refused
+from raftsched.v1 import broadcast_pb2, broadcast_pb2_grpc, cluster_pb2, execution_pb2, job_pb2
+from tests.unit.api.support import START_MS, Api, Refused, another_node, refused, running_api
 from tests.waiting import DEADLINE_S, EXPIRING_S
 
 FAR = job_pb2.ReadOptions(min_index=2**64 - 1)
@@ -104,6 +106,17 @@ async def test_a_restarted_node_catches_up_before_it_serves_reads(api: Api) -> N
         assert (error.code, error.reason) == (grpc.StatusCode.UNAVAILABLE, "NO_QUORUM")
         api.core.is_cut_off = True
         assert len((await listed(emptied)).jobs) == 1
+
+
+async def test_a_node_that_has_applied_no_entry_serves_nothing_without_a_quorum(tmp_path: Path) -> None:
+    async with running_api(tmp_path, level=levels.FIRST) as empty:
+        empty.core.has_quorum, empty.core.health = False, cluster_pb2.NODE_HEALTH_NO_QUORUM
+        broadcasts = broadcast_pb2_grpc.BroadcastServiceStub(empty.channel)
+        publish = broadcast_pb2.PublishBroadcastsRequest(messages=[{"topic": "news", "data": b"1"}])
+        for call in (listed(empty), create(empty), broadcasts.PublishBroadcasts(publish)):
+            async with refused() as error:
+                await call
+            assert error.reason == "NO_QUORUM"
 
 
 @pytest.mark.parametrize(("left_s", "for_work_s"), [(-1.0, 0.0), (0.08, 0.04), (0.1, 0.05), (5.0, 4.9)])

@@ -2,7 +2,6 @@
 
 import json
 import shlex
-import urllib.request
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from datetime import timedelta
@@ -101,27 +100,3 @@ def test_the_sdk_refuses_a_zero_in_a_retry_policy(
     with pytest.raises(InvalidField, match="must be at least 1") as caught:
         call(node.client, {name: 0})
     assert caught.value.field == f"job.retry.{name}"
-
-
-ZEROS = {"handler": "h", "cron_expr": "0 2 * * *", "retry": {"max_attempts": 0, "multiplier": 0}}
-
-
-@pytest.mark.parametrize(
-    ("path", "body", "warned", "expected"),
-    [
-        ("jobs", ZEROS, ["max_attempts", "multiplier"], {"max_attempts": 3}),
-        ("jobs", ZEROS | {"retry": {"multiplier": "0.0"}}, ["multiplier"], {"max_attempts": 3}),
-        # A large body is parsed in another thread.
-        ("jobs", ZEROS | {"payload_text": "x" * 5_000}, ["max_attempts", "multiplier"], {"max_attempts": 3}),
-        ("jobs/2?namespace=b", None, ["namespace"], {"job_id": "2"}),
-        ("jobs/1?namespace=default", None, ["by"], {"job_id": "1"}),
-        ("jobs/2?namespace=default", None, [], {"job_id": "2"}),
-    ],
-)
-def test_a_rest_call_succeeds_with_a_warning_header(
-    node: Running, path: str, body: Any, warned: list[str], expected: dict[str, Any]
-) -> None:
-    without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    with without_proxy.open(f"{node.http_url}/api/{path}", body and json.dumps(body).encode(), DEADLINE_S) as response:
-        assert expected.items() <= json.load(response).items()
-        assert [text.partition(":")[0] for text in response.headers.get_all("Raftsched-Warning", [])] == warned

@@ -1,32 +1,25 @@
 """The role application, and the health problem about schedules that a worker could not register."""
 
 import asyncio
-from pathlib import Path
 from typing import Any
 
 import pytest
-from grpc.aio import AioRpcError
 
 from raftsched.api.apply.schedule_reports import SCHEDULES_MAX
 from raftsched.api.health.problems import MAX_PER_KIND
 from raftsched.api.health.schedules import schedule_problems
-from raftsched.cli.node.initial_tokens import initial_grant
 from raftsched.client import AccessMode, Calendar, Client, JobSpec, Role
-from raftsched.client.errors import InvalidField, NodeTooOld, PermissionDenied, RaftschedError
+from raftsched.client.errors import InvalidField, PermissionDenied, RaftschedError
 from raftsched.client.tasks import schedules
 from raftsched.client.tasks.schedules import Registrar
 from raftsched.internal.v1.command_pb2 import Command
-from raftsched.model import grants, levels
-from raftsched.node.auth_settings import AuthSettings
+from raftsched.model import grants
 from raftsched.state.results import SessionOpened
 from raftsched.store.jobs import dormancy
-from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE, ROLE_EDITOR, Grant
+from raftsched.v1.access_pb2 import ROLE_EDITOR, Grant
 from raftsched.v1.cluster_pb2 import HealthProblem
-from raftsched.v1.job_pb2 import CreateJobRequest
-from raftsched.v1.job_pb2_grpc import JobServiceStub
-from tests.unit.api.access.support import Teams, bearer
-from tests.unit.api.support import running_api
-from tests.waiting import DEADLINE_S, eventually
+from tests.unit.api.access.support import Teams
+from tests.waiting import eventually
 
 
 def registrar(*names: str, **settings: Any) -> Registrar:
@@ -66,29 +59,6 @@ async def test_a_namespace_admin_gives_the_role_with_a_workers_streams(teams: Te
     with pytest.raises(PermissionDenied):
         await admin.create_token("wide", Role.APPLICATION, queues=["*"])
     await admin.revoke("app")
-
-
-async def test_level_4_refuses_the_role_and_postpones_an_initial_token(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
-    monkeypatch.setattr("raftsched.api.calls.level_wait._TIMEOUT_S", 0)
-    tokens = {role: role.ljust(32, "x") for role in ("admin", "application")}
-    initial = [initial_grant(role, {"role": role, "sha256": grants.token_hash(tokens[role]).hex()}) for role in tokens]
-    async with (
-        running_api(tmp_path, level=levels.LEVEL_4, auth=AuthSettings(initial_grants=tuple(initial))) as api,
-        Client([api.address], token=tokens["admin"]) as admin,
-    ):
-        await eventually(lambda: "token application does not exist yet" in caplog.text, "the node logs the reason")
-        with pytest.raises(NodeTooOld, match=r"grant\.role"):
-            await admin.create_token("app", Role.APPLICATION)
-        # The SDK would retry until its deadline, which may cut off the last attempt.
-        with pytest.raises(AioRpcError, match="level 4 lacks its role"):
-            await JobServiceStub(api.channel).CreateJob(
-                CreateJobRequest(job={"handler": "h"}), metadata=bearer(tokens["application"]), timeout=DEADLINE_S
-            )
-        api.core.apply(Command(set_level={"level": levels.LEVEL_5}))
-        await eventually(lambda: api.core.machine.access.mode == ACCESS_MODE_ENFORCE, "the cluster enforces roles")
-        assert api.core.machine.access.by_name.keys() == tokens.keys()
 
 
 async def test_a_workers_report_lasts_until_that_definition_is_registered(teams: Teams) -> None:

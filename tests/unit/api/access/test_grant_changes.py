@@ -18,7 +18,6 @@ from raftsched.cli.main import main
 from raftsched.cli.node.initial_tokens import initial_grant
 from raftsched.client import AccessMode, Client, GrantKind, JobSpec, Node, Role, SyncClient
 from raftsched.client.errors import InvalidField, NameTaken, NoQuorum, OutcomeUnknown, PermissionDenied, Unauthenticated
-from raftsched.model import levels
 from raftsched.model.grants import token_hash
 from raftsched.node.auth_settings import AuthSettings
 from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE
@@ -28,13 +27,12 @@ from tests.unit.api.support import another_node, running_api
 from tests.waiting import DEADLINE_S, eventually
 
 HOUR = timedelta(hours=1)
-both_levels = pytest.mark.parametrize("level", [levels.LEVEL_3, levels.LEVEL_4])
 
 
 @asynccontextmanager
-async def enforcing(path: Path, level: int) -> AsyncIterator[Teams]:
-    """Runs an empty node at `level` whose only admin is the token "root"."""
-    async with running_api(path, level=level) as api, AsyncExitStack() as stack:
+async def enforcing(path: Path) -> AsyncIterator[Teams]:
+    """Runs an empty node whose only admin is the token "root"."""
+    async with running_api(path) as api, AsyncExitStack() as stack:
         admin = await stack.enter_async_context(Client([api.address], token="r" * 32))
         await admin.create_token("root", Role.ADMIN, token="r" * 32)
         await admin.set_access_mode(AccessMode.ENFORCE)
@@ -54,9 +52,8 @@ async def role_of(teams: Teams, token: str) -> Role | None:
     return grant.role if grant else None
 
 
-@both_levels
-async def test_the_last_admin_who_can_sign_in_is_not_revoked(tmp_path: Path, level: int) -> None:
-    async with enforcing(tmp_path, level) as teams:
+async def test_the_last_admin_who_can_sign_in_is_not_revoked(tmp_path: Path) -> None:
+    async with enforcing(tmp_path) as teams:
         await teams.token(Role.ADMIN, "shop")
         await teams.token(Role.ADMIN, "", expires_in=HOUR)
         teams.api.core.now_ms += 3_600_000
@@ -70,9 +67,8 @@ async def test_the_last_admin_who_can_sign_in_is_not_revoked(tmp_path: Path, lev
             await teams.admin.set_access_mode(AccessMode.ENFORCE)
 
 
-@both_levels
-async def test_an_admin_who_expires_is_enough_with_a_warning(tmp_path: Path, level: int) -> None:
-    async with enforcing(tmp_path, level) as teams:
+async def test_an_admin_who_expires_is_enough_with_a_warning(tmp_path: Path) -> None:
+    async with enforcing(tmp_path) as teams:
         assert "no admin token" not in (await run(teams, "auth enforce")).stderr
         token = await teams.token(Role.ADMIN, "", expires_in=HOUR)
         revoked = await run(teams, "token revoke root")
@@ -83,7 +79,7 @@ async def test_an_admin_who_expires_is_enough_with_a_warning(tmp_path: Path, lev
 
 
 async def test_only_an_older_client_gets_a_just_revoked_token_back_with_a_changed_grant(tmp_path: Path) -> None:
-    async with enforcing(tmp_path, levels.LEVEL_4) as teams, serving_http(teams.api) as http:
+    async with enforcing(tmp_path) as teams, serving_http(teams.api) as http:
 
         async def create(name: str, role: str) -> int:
             body = {"name": name, "role": role, "token_sha256": token_hash("w" * 32).hex()}
@@ -106,7 +102,7 @@ async def test_only_an_older_client_gets_a_just_revoked_token_back_with_a_change
 
 
 async def test_a_replaced_token_is_called_revoked_under_every_name(tmp_path: Path) -> None:
-    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+    async with enforcing(tmp_path) as teams:
         old = await teams.token(Role.VIEWER)
         await teams.admin.create_token("t1", Role.VIEWER, namespace="shop", replace=True, overlap=HOUR)
         teams.api.core.now_ms += 3_600_000
@@ -130,7 +126,7 @@ async def test_a_node_that_enforces_roles_by_itself_keeps_an_admin_too(tmp_path:
 
 
 async def test_an_admin_replaces_its_own_token_but_not_by_a_lesser_one(tmp_path: Path) -> None:
-    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+    async with enforcing(tmp_path) as teams:
         for lesser in ("--role editor", "--role admin --namespace shop"):
             assert "lock everybody out" in (await run(teams, f"token create root --replace {lesser}")).output
         assert "add --replace" in (await run(teams, "token create root --role admin")).output
@@ -160,7 +156,7 @@ async def test_an_admins_new_token_is_printed_although_the_response_is_lost(
     monkeypatch.setattr(SyncClient, "create_token", lose_response)
     if not has_quorum:
         monkeypatch.setattr(SyncClient, "who_am_i", Mock(side_effect=NoQuorum))
-    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+    async with enforcing(tmp_path) as teams:
         result = await run(teams, "token create root --role admin --replace")
         assert [await role_of(teams, one) for one in (teams.admin_token, result.stdout.strip())] == [None, Role.ADMIN]
         assert (result.exit_code == 0) == succeeds
@@ -172,7 +168,7 @@ async def test_a_new_token_goes_to_standard_error_if_standard_output_fails(tmp_p
     script = f'exec "$0" -m raftsched token create root --role admin --replace {redirection}'
     reader, writer = os.pipe()
     os.close(reader)
-    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+    async with enforcing(tmp_path) as teams:
         variables = {"RAFTSCHED_NODES": teams.api.address, "RAFTSCHED_TOKEN": teams.admin_token}
         command = await asyncio.create_subprocess_exec(
             "sh", "-c", script, sys.executable, stdout=writer, stderr=subprocess.PIPE, env=os.environ | variables
@@ -185,7 +181,7 @@ async def test_a_new_token_goes_to_standard_error_if_standard_output_fails(tmp_p
 
 async def test_a_replacement_names_the_omitted_options_that_keep_the_scope(tmp_path: Path) -> None:
     replace, scope = "token create workers --role worker --replace", "--namespace shop --queue mail --queue shell"
-    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+    async with enforcing(tmp_path) as teams:
         for given in ("", "--namespace shop", "--queue mail --queue shell"):
             assert "warning" not in (await run(teams, f"{replace} {scope}")).stderr
             refused = await run(teams, f"{replace} --overlap 1h")
@@ -199,7 +195,7 @@ async def test_a_replacement_names_the_omitted_options_that_keep_the_scope(tmp_p
 
 
 async def test_a_replacement_warns_if_it_changes_the_role(tmp_path: Path) -> None:
-    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+    async with enforcing(tmp_path) as teams:
         for command in ("token create workers --replace", "auth grant --person ann --replace"):
             for _ in range(2):
                 assert "warning" not in (await run(teams, f"{command} --role editor")).stderr
@@ -227,18 +223,8 @@ async def test_initial_tokens_are_created_once_in_a_clusters_life(tmp_path: Path
                 await second.who_am_i()
 
 
-async def test_a_replacement_that_the_level_refuses_keeps_the_token(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("raftsched.api.calls.level_wait._TIMEOUT_S", 0)
-    async with enforcing(tmp_path, levels.LEVEL_3) as teams:
-        old = await teams.token(Role.VIEWER)
-        assert "NODE_TOO_OLD" in (await run(teams, "token create t1 --role editor --replace")).output
-        assert await role_of(teams, old) == Role.VIEWER
-
-
 async def test_a_replaced_token_keeps_its_old_role_until_the_overlap_ends(tmp_path: Path) -> None:
-    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+    async with enforcing(tmp_path) as teams:
         old = await teams.token(Role.VIEWER, "")
         new = (await run(teams, "token create t1 --role editor --replace --overlap 1h")).stdout.strip()
         assert [await role_of(teams, token) for token in (old, new)] == [Role.VIEWER, Role.EDITOR]
@@ -252,7 +238,7 @@ async def test_a_replaced_token_keeps_its_old_role_until_the_overlap_ends(tmp_pa
 async def test_a_deployment_does_not_bring_back_a_revoked_token(tmp_path: Path) -> None:
     (tmp_path / "token").write_text("w" * 32)
     deploy = f"token create workers --role worker --from-file {tmp_path / 'token'} --replace"
-    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+    async with enforcing(tmp_path) as teams:
         assert (await run(teams, deploy)).exit_code == 0
         await teams.admin.revoke("workers")
         assert "--reinstate" in (await run(teams, deploy)).output
@@ -262,16 +248,15 @@ async def test_a_deployment_does_not_bring_back_a_revoked_token(tmp_path: Path) 
 
 
 async def test_an_expired_grant_is_marked_and_frees_its_name(tmp_path: Path) -> None:
-    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+    async with enforcing(tmp_path) as teams:
         await teams.token(Role.VIEWER, expires_in=HOUR)
         teams.api.core.now_ms += 3_600_000
         assert (await run(teams, "token list")).output.count("expired") == 1
         assert await role_of(teams, (await teams.admin.create_token("t1", Role.EDITOR)).token) == Role.EDITOR
 
 
-@both_levels
-async def test_a_namespace_admin_revokes_only_what_it_could_have_given(tmp_path: Path, level: int) -> None:
-    async with enforcing(tmp_path, level) as teams:
+async def test_a_namespace_admin_revokes_only_what_it_could_have_given(tmp_path: Path) -> None:
+    async with enforcing(tmp_path) as teams:
         ours = await teams.client(Role.ADMIN)
         await teams.admin.grant_role(GrantKind.PERSON, "ann", Role.VIEWER, namespace="shop")
         await teams.admin.create_token("shell", Role.WORKER, namespace="shop", queues=["shell"])
@@ -287,7 +272,7 @@ async def test_a_namespace_admin_revokes_only_what_it_could_have_given(tmp_path:
 
 
 async def test_a_namespace_admin_replaces_only_its_own_and_sees_a_token_leave(tmp_path: Path) -> None:
-    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+    async with enforcing(tmp_path) as teams:
         ours = await teams.client(Role.ADMIN)
         await teams.token(Role.WORKER, queues=["shell"])
         with pytest.raises(NameTaken):
@@ -300,7 +285,7 @@ async def test_a_namespace_admin_replaces_only_its_own_and_sees_a_token_leave(tm
 
 
 async def test_rest_replaces_a_token_and_refuses_an_empty_value_that_would_widen_it(tmp_path: Path) -> None:
-    async with enforcing(tmp_path, levels.LEVEL_4) as teams, serving_http(teams.api) as http:
+    async with enforcing(tmp_path) as teams, serving_http(teams.api) as http:
         admin, body = {"authorization": f"Bearer {teams.admin_token}"}, {"name": "t", "role": "OPERATOR"}
         for query, empty in (
             ("", {"namespace": ""}),
@@ -315,7 +300,7 @@ async def test_rest_replaces_a_token_and_refuses_an_empty_value_that_would_widen
 
 
 async def test_a_namespace_does_not_list_a_workflow_with_a_step_of_another(tmp_path: Path) -> None:
-    async with enforcing(tmp_path, levels.LEVEL_4) as teams:
+    async with enforcing(tmp_path) as teams:
         created = [
             await teams.admin.create_workflow(
                 [Node("a", JobSpec("h", namespace="shop")), Node("b", JobSpec("h", namespace=second))]

@@ -18,12 +18,11 @@ from raftsched.client import (
     Client,
     GrantKind,
     InvalidField,
-    NodeTooOld,
     PermissionDenied,
     Role,
     Unauthenticated,
 )
-from raftsched.model import errors, levels
+from raftsched.model import errors
 from raftsched.model.grants import token_hash
 from raftsched.node.auth_settings import AuthSettings
 from raftsched.v1 import cluster_pb2, dedup_pb2, dedup_pb2_grpc, job_pb2
@@ -177,19 +176,14 @@ async def test_an_editor_puts_keys_in_its_namespace_and_a_worker_only_reads_them
     assert (await worker.get_key("k"), await of_bank.get_key("k", namespace="bank")) == (b"shop", None)
 
 
-async def test_a_nodes_settings_protect_it_from_the_start_at_any_level(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("raftsched.api.calls.level_wait._TIMEOUT_S", 0.0)
+async def test_a_nodes_settings_protect_it_from_the_start(tmp_path: Path) -> None:
     auth = AuthSettings(admin_token=FILE_TOKEN, enforce=True)
-    async with running_api(tmp_path, auth=auth, level=levels.LEVEL_2) as api:
+    async with running_api(tmp_path, auth=auth) as api:
         async with Client([api.address]) as stranger:
             with pytest.raises(Unauthenticated):
                 await stranger.create_token("mine", Role.ADMIN)
         async with Client([api.address], token=FILE_TOKEN) as admin:
             await admin.create("h")
-            with pytest.raises(NodeTooOld):
-                await admin.create_token("early", Role.ADMIN)
             with pytest.raises(InvalidField, match=r"auth\.enforce"):
                 await admin.set_access_mode(AccessMode.OPEN)
 

@@ -2,7 +2,7 @@
 
 import logging
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
@@ -11,8 +11,7 @@ from raftsched.api.alerts.sender import Sender
 from raftsched.api.alerts.signing_keys import signing_key
 from raftsched.api.server import ApiServer
 from raftsched.cli.node.settings import combine, node_config, read_settings_file
-from raftsched.client import Client, NodeTooOld, new_webhook_secret
-from raftsched.model import levels
+from raftsched.client import Client, new_webhook_secret
 from raftsched.model.errors import InvalidField
 from raftsched.node.alerts.settings import AlertSettings
 from raftsched.state.queries.alerts import get_channel
@@ -96,14 +95,6 @@ def test_a_file_needs_the_directory_and_excludes_a_secret(settings: AlertSetting
         signing_key(AlertChannel(secret_file="ops.secret"), AlertSettings())
     with pytest.raises(InvalidField, match="exclude each other"):
         signing_key(AlertChannel(secret_file="ops.secret", secret=new_webhook_secret()), settings)
-
-
-async def test_a_file_needs_level_3(tmp_path: Path, settings: AlertSettings, receiver: Receiver) -> None:
-    core = LocalCore(tmp_path, level=levels.LEVEL_2)
-    with closing(core.machine):
-        async with served(core, settings) as client:
-            with pytest.raises(NodeTooOld):
-                await client.put_alert_channel("ops", url=receiver.url, secret_file="ops.secret")
 
 
 def test_the_directory_comes_from_the_file_or_the_option(tmp_path: Path, settings: AlertSettings) -> None:

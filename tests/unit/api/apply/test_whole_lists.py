@@ -1,7 +1,6 @@
 """An apply is planned as a whole: either the cluster matches the resource list afterwards, or the call is refused."""
 
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -32,7 +31,7 @@ from tests.unit.api.apply.support import (
     outcomes,
     run_all,
 )
-from tests.unit.api.support import Api, running_api
+from tests.unit.api.support import Api
 
 A, A2 = (JobSpec(name, name=name, cron="* * * * *") for name in ("a", "a2"))
 MIGRATE = JobSpec("migrate", name="migrate")
@@ -153,14 +152,6 @@ async def test_an_adopted_workflow_comes_back_after_its_prune(api: Api, sdk: Cli
     await outcomes(sdk, [])
     assert await outcomes(sdk, [adopted]) == {"etl": "CREATED"}
     assert run_all(api, 60) == [("extract", 60), ("load", 60), ("mail", 60)]
-
-
-async def test_a_chain_is_applied_and_pruned_at_level_2(tmp_path: Path) -> None:
-    async with running_api(tmp_path, level=2) as api, Client([api.address]) as sdk:
-        await outcomes(sdk, [downstream("b", "a", rule=DependencyRule.ALL_DONE), A])
-        assert run_all(api, 60) == [("a", 60), ("b", 60)]
-        assert await outcomes(sdk, []) == {"a": "PRUNED", "b": "PRUNED"}
-        assert run_all(api, 60) == []
 
 
 @pytest.mark.parametrize("is_named", [False, True])

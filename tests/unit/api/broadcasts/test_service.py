@@ -14,7 +14,6 @@ from raftsched.client import (
     Broadcast,
     Client,
     InvalidField,
-    NodeTooOld,
     ReceivedBroadcasts,
     Role,
     SyncClient,
@@ -24,7 +23,6 @@ from raftsched.client.calls import broadcast_calls
 from raftsched.client.errors import from_rpc
 from raftsched.client.threadless import ThreadlessClient
 from raftsched.client.transport import failover
-from raftsched.model import levels
 from raftsched.testing import LocalCluster
 from raftsched.v1 import cluster_pb2
 from raftsched.v1.broadcast_pb2 import PublishBroadcastsRequest, ReceiveBroadcastsRequest
@@ -121,19 +119,6 @@ async def test_bad_input_is_refused_by_its_field(sdk: Client) -> None:
         with pytest.raises(InvalidField) as raised:
             await call
         assert raised.value.field == field
-
-
-async def test_a_node_below_the_level_refuses_calls_and_sends_nothing_to_its_peers(tmp_path: Path, monkeypatch) -> None:
-    # The node waits this long for the level to rise.
-    monkeypatch.setattr("raftsched.api.calls.level_wait._TIMEOUT_S", EXPIRING_S)
-    async with running_api(tmp_path, level=levels.LEVEL_4) as api, Client([api.address]) as client:
-        api.core.peer_ids = frozenset({2})
-        with pytest.raises(NodeTooOld):
-            await client.publish_broadcasts([PING])
-        with pytest.raises(NodeTooOld):
-            await cursor_of(client)
-        api.server.broadcasts._forward(0.0)
-        assert not api.core.sent_broadcasts
 
 
 async def test_polls_are_limited_and_end_when_the_node_drains(api: Api, sdk: Client, monkeypatch) -> None:

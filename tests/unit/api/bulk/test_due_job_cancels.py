@@ -19,9 +19,9 @@ MINUTE = timedelta(minutes=1)
 
 
 @pytest.mark.parametrize("max_rows", [1, 40_000])
-@pytest.mark.parametrize(("fired", "passes_due_jobs"), [(0, True), (120, True), (120, False)])
+@pytest.mark.parametrize("fired", [0, 120])
 async def test_a_queue_is_emptied_while_jobs_keep_firing(
-    api: Api, harness: Harness, monkeypatch: pytest.MonkeyPatch, max_rows: int, fired: int, passes_due_jobs: bool
+    api: Api, harness: Harness, monkeypatch: pytest.MonkeyPatch, max_rows: int, fired: int
 ) -> None:
     monkeypatch.setattr(backlogs, "MAX_RANGES", max_rows)
     monkeypatch.setattr(service, "PREVIEW_SLICES", 2)
@@ -33,7 +33,6 @@ async def test_a_queue_is_emptied_while_jobs_keep_firing(
     preview = await client.preview_bulk_action(CANCEL, queue="mail")
     harness.advance(minutes=1)
     new = await harness.create(queue="mail")
-    preview = preview if passes_due_jobs else replace(preview, due_jobs="")
     action = await client.create_bulk_action(CANCEL, queue="mail", preview=preview)
     while Leader(api).poll():
         api.core.fire(limit=50)
@@ -85,14 +84,14 @@ async def test_the_due_jobs_of_a_preview_are_valid_only_for_a_cancel_of_executio
 
 
 @pytest.mark.parametrize(("taken", "left"), [(0, [1, 2]), (1, [2]), (2, [])])
-async def test_a_newest_id_alone_takes_the_due_jobs_of_its_own_preview(
+async def test_an_action_takes_only_the_due_jobs_of_its_own_preview(
     api: Api, harness: Harness, taken: int, left: list[int]
 ) -> None:
     previews = [await harness.client.preview_bulk_action(CANCEL, all=True)]
     for _ in range(2):
         await harness.create()
         previews.append(await harness.client.preview_bulk_action(CANCEL, all=True))
-    await harness.client.create_bulk_action(CANCEL, all=True, preview=replace(previews[taken], due_jobs=""))
+    await harness.client.create_bulk_action(CANCEL, all=True, preview=previews[taken])
     while Leader(api).poll():
         pass
     assert sorted(harness.lease_after().jobs) == left

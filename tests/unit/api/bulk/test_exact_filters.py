@@ -2,19 +2,15 @@
 
 import asyncio
 from dataclasses import fields
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from raftsched.api.bulk import service
-from raftsched.client import BulkKind, Client, InvalidField, NodeTooOld
-from raftsched.internal.v1.command_pb2 import Command
-from raftsched.model import levels
+from raftsched.client import BulkKind, Client, InvalidField
 from raftsched.state.queries import bulk_search
-from raftsched.state.rules import search_texts
 from tests.unit.api.bulk.bulk_leader import Leader
-from tests.unit.api.support import Api, running_api
+from tests.unit.api.support import Api
 from tests.unit.cli.conftest import CommandLine
 
 ADDRESS = "ann@example.org"
@@ -108,22 +104,3 @@ async def test_no_table_keeps_the_text_that_was_searched_for(api: Api) -> None:
     assert repeated.changed == 1
     assert repeated.filter == {"namespace": "default", "handler": "mail", "arguments": {"to": "(hidden)"}}
     assert not tables_with_address(api)
-
-
-async def test_level_6_hides_earlier_texts_and_lets_a_running_action_finish(tmp_path: Path) -> None:
-    async with running_api(tmp_path, level=levels.LEVEL_5) as api, Client([api.address]) as client:
-        await search_for_the_address(api, client)
-        assert [job.id async for job in client.list(arguments={"to": ADDRESS})] == [1]
-        with pytest.raises(NodeTooOld, match="level 6"):
-            await client.create_bulk_action(BulkKind.DELETE_JOBS, arguments={"to": ADDRESS})
-        await client.create_bulk_action(BulkKind.DELETE_JOBS, text=ADDRESS)
-        assert tables_with_address(api) >= {"audit", "bulk_actions"}
-        before = repr([record async for record in client.audit()])
-        api.core.apply(Command(set_level={"level": levels.LEVEL_6, "release": "0.6.0"}))
-        for _ in range(10):
-            api.core.apply(Command(tick={"limit": 2}))
-        assert search_texts.may_remain(api.core.machine.view())
-        finish_actions(api)
-        assert not search_texts.may_remain(api.core.machine.view())
-        assert not tables_with_address(api)
-        assert repr([record async for record in client.audit()]) == before.replace(ADDRESS, "(hidden)")

@@ -5,7 +5,6 @@ own stops only what has taken effect.
 import hashlib
 from datetime import date
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -14,10 +13,9 @@ from google.protobuf.message import Message
 from raftsched.client import Calendar, JobSpec, LimitScope
 from raftsched.client.async_client import Client
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.limits import MINUTE_MS
 from raftsched.v1 import apply_pb2, apply_pb2_grpc, job_pb2, limit_pb2, limit_pb2_grpc
-from tests.unit.api.support import Api, refused, running_api
+from tests.unit.api.support import Api, refused
 
 GENERATED = f"auto.{'1' * 32}.{'0' * 32}"
 NIGHTLY = job_pb2.Job(name="nightly", handler="h", cron={"expression": "0 3 * * *"})
@@ -112,14 +110,6 @@ async def test_a_refusal_is_forgotten_after_ten_minutes(api: Api) -> None:
     api.core.now_ms += 11 * MINUTE_MS
     api.core.apply(command_pb2.Command(reclaim=command_pb2.Reclaim(limit=100)))
     assert (await api.jobs.PauseJob(pause)).job.state == job_pb2.JOB_STATE_PAUSED
-
-
-async def test_level_6_remembers_no_refusal(tmp_path: Path) -> None:
-    async with running_api(tmp_path, level=levels.LEVEL_6) as api:
-        pause = job_pb2.PauseJobRequest(name=NAME, request_id=GENERATED)
-        await reason_of(api.jobs.PauseJob, pause)
-        await create_nightly(api)
-        assert (await api.jobs.PauseJob(pause)).job.state == job_pb2.JOB_STATE_PAUSED
 
 
 @pytest.mark.parametrize("method", ["CreateJob", "BatchCreateJobs"])

@@ -8,22 +8,20 @@ from typing import Any
 import pytest
 
 from raftsched.client import AccessMode, Client, JobNotFound, Role
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.state.commands import family_work
 from raftsched.v1 import (
     bulk_pb2,
     bulk_pb2_grpc,
     child_pb2,
     child_pb2_grpc,
-    dedup_pb2,
-    dedup_pb2_grpc,
     execution_pb2,
     job_pb2,
 )
 from tests.unit.api.access.support import two_teams
 from tests.unit.api.children.support import PART, Parent, start
 from tests.unit.api.http.support import serving_http
-from tests.unit.api.support import Api, refused, running_api
+from tests.unit.api.support import Api, refused
 
 
 @pytest.fixture
@@ -234,39 +232,6 @@ async def test_a_worker_spawns_within_its_namespace_and_queues(tmp_path: Path) -
         counts = [one.count for one in teams.api.server.guard.current_refusals()]
         await parent.spawn(PART, key="observed")
         assert [one.count for one in teams.api.server.guard.current_refusals()] == counts
-
-
-async def test_a_node_that_may_be_behind_refuses_no_step_for_its_level(tmp_path: Path) -> None:
-    claim = dedup_pb2.ClaimRequest(key="1@0/step/a", execution_id=1, token=1, keep_while_unfinished=True)
-    async with running_api(tmp_path, level=levels.LEVEL_3) as api:
-        stub = dedup_pb2_grpc.DedupServiceStub(api.channel)
-        for has_quorum, method, request, reason in (
-            (False, stub.Claim, claim, "NO_QUORUM"),
-            (False, stub.BulkChangeKeys, dedup_pb2.BulkChangeKeysRequest(claims=[claim]), "NO_QUORUM"),
-            (True, stub.Claim, claim, "NODE_TOO_OLD"),
-        ):
-            api.core.has_quorum = has_quorum
-            async with refused() as error:
-                await method(request)
-            assert error.reason == reason
-
-
-async def test_all_of_it_needs_level_4(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftsched.api.calls.level_wait._TIMEOUT_S", 0)
-    async with running_api(tmp_path, level=levels.LEVEL_3) as api:
-        parent = Parent(api, 1, 1, 1)
-        action = {"kind": "BULK_KIND_CANCEL_JOBS", "jobs": {"parent_job_id": 1}}
-        for call in (
-            *map(parent.call, ("SpawnChildren", "CheckWait", "ListChildren")),
-            parent.call("CancelChildren", spawn=1),
-            parent.call("SignalJob", signal="paid"),
-            bulk_pb2_grpc.BulkServiceStub(api.channel).CreateBulkAction(
-                bulk_pb2.CreateBulkActionRequest(action=action)
-            ),
-        ):
-            async with refused() as error:
-                await call
-            assert error.reason == "NODE_TOO_OLD"
 
 
 async def test_a_late_copy_of_a_signal_does_not_reach_the_next_job_of_that_name(api: Api, sdk: Client) -> None:

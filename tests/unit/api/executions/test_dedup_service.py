@@ -1,7 +1,6 @@
 """DedupService over a real channel."""
 
 import asyncio
-from pathlib import Path
 from typing import Any
 
 import grpc
@@ -9,10 +8,9 @@ import pytest
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from raftsched.api.executions.dedup_service import DedupService
-from raftsched.client import Client, DisksNearlyFull, InvalidField, KeyClaim, KeyNotOwned, LeaseOver, NodeTooOld
+from raftsched.client import Client, DisksNearlyFull, InvalidField, KeyClaim, KeyNotOwned, LeaseOver
 from raftsched.v1 import dedup_pb2, dedup_pb2_grpc, job_pb2
-from tests.unit.api.support import START_MS, Api, refused, running_api
+from tests.unit.api.support import START_MS, Api, refused
 
 
 @pytest.fixture
@@ -94,16 +92,8 @@ async def test_a_bulk_call_has_a_bounded_number_of_requests(stub: Any, count: in
     assert (error.code, error.field) == (grpc.StatusCode.INVALID_ARGUMENT, "claims")
 
 
-@pytest.mark.parametrize(("level", "knows_bulk"), [(2, True), (1, True), (1, False)])
-async def test_concurrent_requests_each_get_their_own_response(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, level: int, knows_bulk: bool
-) -> None:
-    async def unknown(_service: DedupService, _request: object, context: Any) -> None:
-        await context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
-
-    if not knows_bulk:
-        monkeypatch.setattr(DedupService, "BulkChangeKeys", unknown)
-    async with running_api(tmp_path, level=level) as api, Client([api.address]) as client:
+async def test_concurrent_requests_each_get_their_own_response(api: Api) -> None:
+    async with Client([api.address]) as client:
         execution, token, _ = await run_one(api)
         await client.claim_key("a", execution_id=execution, token=token)
         responses = await asyncio.gather(
@@ -132,18 +122,6 @@ async def test_concurrent_handlers_share_few_log_entries(api: Api, sdk: Client, 
     await asyncio.gather(*(handle(str(number)) for number in range(count)))
     # Normally four entries, or more if a slow machine makes the client retry a call.
     assert api.core.machine.applied_index - before <= 8
-
-
-async def test_a_start_record_is_refused_by_name_below_level_5(tmp_path: Path) -> None:
-    async with running_api(tmp_path, level=4) as api, Client([api.address]) as client:
-        execution, token, _ = await run_one(api)
-        for count in (1, 2):
-            claims = [
-                client.claim_key("k", execution_id=execution, token=token, records_start=True) for _ in range(count)
-            ]
-            for error in await asyncio.gather(*claims, return_exceptions=True):
-                assert isinstance(error, NodeTooOld)
-                assert error.field == "records_start"
 
 
 @pytest.mark.parametrize(("count", "size"), [(0, 0), (600, 0), (20, 64 * 1024)], ids=["none", "many", "large"])
@@ -190,16 +168,3 @@ async def test_only_new_puts_are_refused_while_the_disks_are_nearly_full(api: Ap
     await sdk.claim_key("c", execution_id=execution, token=token)
     await sdk.complete_key("c", token=token)
     assert [await sdk.get_key(key) for key in "abc"] == [b"v", None, b""]
-
-
-async def test_puts_and_reads_are_refused_by_name_below_level_5(tmp_path: Path) -> None:
-    async with running_api(tmp_path, level=4) as api, Client([api.address]) as client:
-        execution, token, _ = await run_one(api)
-        claim, *errors = await asyncio.gather(
-            client.claim_key("k", execution_id=execution, token=token),
-            client.get_key("k"),
-            client.put_keys({"k": b""}),
-            return_exceptions=True,
-        )
-        assert isinstance(claim, KeyClaim)
-        assert [error.field for error in errors if isinstance(error, NodeTooOld)] == ["read_only", "put"]

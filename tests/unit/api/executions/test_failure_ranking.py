@@ -11,13 +11,13 @@ import pytest
 
 from raftsched.api.executions import failure_ranking
 from raftsched.client import Client, JobSpec, Node, RetryPolicy
-from raftsched.internal.v1.command_pb2 import Command, SetLevel
-from raftsched.model import levels
 from raftsched.model.failure_groups import earlier_group_of
 from raftsched.v1.execution_pb2 import ListFailureGroupsRequest
+from tests.unit.api.old_rows import serving_converted
 from tests.unit.api.search.support import START, fail_next
-from tests.unit.api.support import Api, running_api
+from tests.unit.api.support import Api
 from tests.unit.cli.conftest import CommandLine
+from tests.unit.state.support.sealed import SealedNode
 
 _SILENT = "exit status 1, no output"
 
@@ -112,11 +112,11 @@ async def test_the_command_line_names_the_task_and_worker_of_a_failed_workflow(a
 
 
 async def test_the_failures_of_a_job_from_an_earlier_level_are_those_of_its_task(tmp_path: Path) -> None:
-    async with running_api(tmp_path, level=levels.LEVEL_5) as api, Client([api.address]) as client:
-        await client.create_many([JobSpec("charge", run_at=START)] * 2 + [JobSpec("mail", name="news", run_at=START)])
-        _fail_all(api, "down")
-        api.core.apply(Command(set_level=SetLevel(level=levels.LEVEL_6)))
-        api.core.machine.commit()
+    old = SealedNode(tmp_path / "state", level=5)
+    session = old.open_session()
+    for leased in (old.run(session, 2, handler="charge"), old.run(session, handler="mail", names=["news"])):
+        old.fail(leased.token, leased.executions, error="down", permanent=True)
+    async with serving_converted(old) as (api, client):
         charge, mail = (await client.failures(limit=2)).groups
         text = await asyncio.to_thread(CommandLine(api.address).text, "failures", "news")
         assert f"--group {mail.id}" in text

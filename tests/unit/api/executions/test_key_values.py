@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from raftsched.client import Client, InvalidField, KeyValue, KeyWrite, NodeTooOld, PermissionDenied, Role
+from raftsched.client import Client, InvalidField, KeyValue, KeyWrite, PermissionDenied, Role
 from raftsched.v1 import dedup_pb2, dedup_pb2_grpc
 from tests.unit.api.access.support import two_teams
-from tests.unit.api.support import Api, running_api
+from tests.unit.api.support import Api
 from tests.waiting import EXPIRING_S, eventually
 
 MIB = 1 << 20
@@ -36,7 +36,7 @@ async def test_every_kind_of_change_ends_a_wait(api: Api, sdk: Client) -> None:
     stub, version = dedup_pb2_grpc.DedupServiceStub(api.channel), 0
     for change, value in (
         (lambda: sdk.complete_key("k", token=token, result=b"completed"), b"completed"),
-        (lambda: sdk.put_keys({"k": b"level 5"}), b"level 5"),
+        (lambda: sdk.put_keys({"k": b"put"}), b"put"),
         (lambda: sdk.write_keys([KeyWrite.put("k", b"final", final=True)]), b"final"),
         (lambda: sdk.write_keys([KeyWrite.delete("k")]), b""),
     ):
@@ -63,13 +63,6 @@ async def test_a_conditional_put_replaces_only_the_version_that_it_names(sdk: Cl
     second = await put(b"second", first.version)
     assert second is not None
     assert (second.value, await put(b"late", first.version)) == (b"second", second)
-
-
-async def test_level_6_refuses_a_conditional_put(tmp_path: Path) -> None:
-    async with running_api(tmp_path, level=6) as api, Client([api.address]) as client:
-        with pytest.raises(NodeTooOld, match=r"writes\[0\].if_version: needs level 7"):
-            await client.write_keys([KeyWrite.put("k", b"v", if_version=0)])
-        assert await client.read_keys(["k"]) == {}
 
 
 async def test_a_set_is_completed_once_and_listed_in_order(sdk: Client) -> None:
@@ -115,15 +108,3 @@ async def test_an_application_has_the_keys_and_sets_of_its_own_namespace(tmp_pat
         assert [[member async for member in one.set_members("s")] for one in (shop, bank)] == [[("k", b"v")], []]
         with pytest.raises(PermissionDenied):
             await (await teams.using(token, "bank")).write_keys([KeyWrite.delete("k")])
-
-
-async def test_level_5_refuses_values_and_sets(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftsched.api.calls.level_wait._TIMEOUT_S", 0.0)
-    async with running_api(tmp_path, level=5) as api, Client([api.address]) as client:
-        for call in (
-            client.write_keys([KeyWrite.delete("k")]),
-            client.read_keys(["k"]),
-            anext(client.set_members("s")),
-        ):
-            with pytest.raises(NodeTooOld):
-                await call

@@ -1,13 +1,11 @@
-"""A replay can keep the progress of its dead letter, from level 4 on."""
-
-from pathlib import Path
+"""A replay can keep the progress of its dead letter."""
 
 import pytest
 
-from raftsched.client import BulkKind, Client, InvalidField, NodeTooOld
+from raftsched.client import BulkKind, Client, InvalidField
 from raftsched.internal.v1 import command_pb2
 from tests.unit.api.http.support import serving_http
-from tests.unit.api.support import Api, running_api
+from tests.unit.api.support import Api
 
 
 async def dead_letter_with_progress(api: Api, client: Client) -> None:
@@ -49,16 +47,3 @@ async def test_rest_keeps_the_progress_only_on_request(
         leased = api.core.lease(api.core.open_session())
         assert [*leased.executions] == [2]
         assert {one: row.value for one, row in leased.progress.items()} == progress
-
-
-async def test_level_3_refuses_the_option(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftsched.api.calls.level_wait._TIMEOUT_S", 0.0)
-    async with running_api(tmp_path, level=3) as api, Client([api.address]) as client:
-        await dead_letter_with_progress(api, client)
-        with pytest.raises(NodeTooOld, match="keep_progress"):
-            await client.replay([1], keep_progress=True)
-        with pytest.raises(NodeTooOld, match="keep_progress"):
-            await client.create_bulk_action(BulkKind.REPLAY_DEAD_LETTERS, all=True, keep_progress=True)
-        with pytest.raises(NodeTooOld, match="afresh"):
-            await client.create_bulk_action(BulkKind.REPLAY_DEAD_LETTERS, all=True, afresh=True)
-        assert await client.replay([1]) == [2]

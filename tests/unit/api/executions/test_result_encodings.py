@@ -1,4 +1,4 @@
-"""A result keeps its encoding from the worker's Ack to the reader, from level 4 on."""
+"""A result keeps its encoding from the worker's Ack to the reader."""
 
 from pathlib import Path
 
@@ -29,30 +29,24 @@ def ack_of(token: int, ids: list[int], results: list[bytes]) -> worker_pb2.Ack:
     return ack
 
 
-@pytest.mark.parametrize(
-    ("level", "read", "stored_in"),
-    [(4, VALUES, "execution_blocks"), (3, [12, None, None, None, *VALUES[4:]], "results")],
-)
-async def test_results_are_stored_read_and_deleted(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, level: int, read: list[object], stored_in: str
-) -> None:
+async def test_results_are_stored_read_and_deleted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftsched.dispatch.worker_messages.COMPLETED_AT_ONCE", 3)
     results = [bytes(RESULT_MAX_BYTES + 1), *map(encode_result, VALUES)]
-    async with running_api(tmp_path, level=level) as api, Client([api.address]) as client:
+    async with running_api(tmp_path) as api, Client([api.address]) as client:
         await client.create_many([JobSpec("h")] * len(results))
         api.core.fire()
         leased = api.core.lease(api.core.open_session())
         ids = sorted(leased.executions, reverse=True)
         for command, _ in ack_commands(ack_of(leased.token, ids, results)):
             api.core.apply(command)
-        assert [await client.get_value(one, linearizable=True) for one in ids[1:]] == read
+        assert [await client.get_value(one, linearizable=True) for one in ids[1:]] == VALUES
         assert await client.get_value(ids[1], str) == "12"
         assert type(await client.get_result(ids[1])) is bytes
         with pytest.raises(InvalidField, match="cannot be read as str"):
             await client.get_value(ids[5], str)
         with pytest.raises(InvalidField, match="must be str, bytes or object"):
             await client.get_value(ids[1], int)
-        table = getattr(api.core.machine.view().tables, stored_in)
+        table = api.core.machine.view().tables.execution_blocks
         assert api.core.machine.view().entries(table) > 0
         for one in ids:
             await client.delete((await client.get_execution(one)).job_id)
@@ -69,6 +63,6 @@ def test_an_unknown_encoding_is_dropped_and_a_surplus_one_refused() -> None:
 
 
 @pytest.mark.parametrize(("text", "parsed"), [("12", 12), ("", None)])
-def test_rest_gives_the_exact_text_beside_the_key_of_earlier_releases(text: str, parsed: object) -> None:
+def test_rest_gives_the_exact_text_beside_the_parsed_value(text: str, parsed: object) -> None:
     document = document_of(execution_pb2.GetResultResponse(result=text.encode(), encoding="RESULT_ENCODING_TEXT"))
     assert (document["encoding"], document["result_text"], document["result"]) == ("TEXT", text, parsed)

@@ -12,7 +12,6 @@ from raftsched.api.executions import long_polls, result_waits
 from raftsched.api.http import transcoder
 from raftsched.client import AccessMode, Client, JobSpec, Node, Role
 from raftsched.client.errors import from_rpc
-from raftsched.model import levels
 from raftsched.v1 import cluster_pb2
 from raftsched.v1.execution_pb2 import AwaitedResult, WaitForResultsRequest
 from tests.snapshots import write_snapshot
@@ -60,9 +59,8 @@ async def refusal(call: Any) -> str:
     return from_rpc(raised.value).reason
 
 
-@pytest.mark.parametrize("level", range(levels.LOWEST, levels.HIGHEST + 1))
-async def test_a_success_ends_the_wait_at_every_level(tmp_path: Path, waits: Waits, level: int) -> None:
-    async with running_api(tmp_path, level=level) as api, Client([api.address]) as sdk:
+async def test_a_success_ends_the_wait(tmp_path: Path, waits: Waits) -> None:
+    async with running_api(tmp_path) as api, Client([api.address]) as sdk:
         await sdk.create("h")
         call = await waits.begin(api, job_ids=[1])
         run_all(api, 1)

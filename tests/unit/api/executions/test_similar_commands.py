@@ -1,25 +1,16 @@
 """A replay of a failure group never runs another crontab line."""
 
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import Mapping
 from datetime import timedelta
-from pathlib import Path
 
 import pytest
 
-from raftsched.client import BulkKind, Client, InvalidField, RetryPolicy
-from raftsched.model import levels
+from raftsched.client import BulkKind, InvalidField, RetryPolicy
 from raftsched.model.failure_groups import SILENT_EXIT, minor_group
 from tests.unit.api.harness import Harness
 from tests.unit.api.host_runs import connect, run
-from tests.unit.api.support import running_api
 
 BACKUP, INVOICES = {"command": "test -e a && sh backup"}, {"command": "test -e a && sh invoices"}
-
-
-@pytest.fixture(params=[levels.GROUPS_BY_LINE, levels.MINOR_GUARDS])
-async def harness(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Harness]:
-    async with running_api(tmp_path, level=request.param) as api, Client([api.address]) as client:
-        yield Harness(client, api.core)
 
 
 async def fail_lines(harness: Harness, error: str, *payloads: Mapping[str, object]) -> list[int]:
@@ -49,7 +40,6 @@ async def test_each_line_has_its_own_group(harness: Harness, error: str, payload
         assert [one.execution.id async for one in client.dead_letters(failure_group=group.id)] == [group.example.id]
 
 
-@pytest.mark.parametrize("harness", [levels.GROUPS_BY_PAYLOAD], indirect=True)
 @pytest.mark.parametrize("error", [SILENT_EXIT, "exit status 2, output:\nno server"])
 async def test_only_lines_with_the_same_user_and_variables_share_a_group(harness: Harness, error: str) -> None:
     line = {"command": "~/nightly.sh", "user": "backup"}

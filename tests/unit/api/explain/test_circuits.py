@@ -1,14 +1,12 @@
 """Paces and circuit breakers through the client: setting them, seeing that they are open, and closing them."""
 
-import asyncio
 from pathlib import Path
 
 import pytest
 
 from raftsched.api.metrics import job_families
-from raftsched.client import InvalidField, LimitScope, LimitSpec, NodeTooOld
+from raftsched.client import InvalidField, LimitScope, LimitSpec
 from raftsched.client.async_client import Client
-from raftsched.model import levels
 from tests.unit.api.explain.support import checked, fail_all_but_one
 from tests.unit.api.support import Api, running_api
 
@@ -28,17 +26,13 @@ async def test_limits_why_and_metrics_show_an_open_breaker(api: Api) -> None:
         assert (await client.explain(27)).reason == "WORKERS_BUSY"
 
 
-@pytest.mark.parametrize(
-    ("level", "command", "error"),
-    [(levels.LEVEL_6, "failures", ""), (levels.STREAKS, "circuit close handler h", "no such host")],
-)
-async def test_why_and_health_name_a_pace(tmp_path: Path, level: int, command: str, error: str) -> None:
-    async with running_api(tmp_path, level=level) as api, Client([api.address]) as client:
+async def test_why_and_health_name_a_pace(tmp_path: Path) -> None:
+    async with running_api(tmp_path) as api, Client([api.address]) as client:
         await fail_all_but_one(api, client, 100)
         why = checked(await client.explain(101), "HANDLER_PACED", "the handler h is paced")
         paced = (await client.health(linearizable=True)).problems[0]
-        assert (paced.kind, paced.severe, paced.handler, paced.error) == ("HANDLER_PACED", False, "h", error)
-        assert why.command == paced.command == f"raftsched {command}"
+        assert (paced.kind, paced.severe, paced.handler, paced.error) == ("HANDLER_PACED", False, "h", "no such host")
+        assert why.command == paced.command == "raftsched circuit close handler h"
 
 
 async def test_a_pace_comes_first_with_its_namespace_unless_not_even_probes_start(api: Api) -> None:
@@ -80,18 +74,6 @@ async def test_only_a_handler_without_a_breaker_ignores_streaks(api: Api) -> Non
         assert (await client.explain(101)).reason == "WORKERS_BUSY"
 
 
-@pytest.mark.suite("long")
-async def test_closing_and_ignoring_streaks_need_their_level(tmp_path: Path) -> None:
-    async with running_api(tmp_path, level=levels.STREAKS - 1) as api, Client([api.address]) as client:
-        found = await asyncio.gather(
-            client.close_circuits(handler="h"),
-            client.put_limit(LimitScope.HANDLER, "h", ignore_streaks=True),
-            client.ensure_limit(LimitSpec(LimitScope.HANDLER, "h", ignore_streaks=True)),
-            return_exceptions=True,
-        )
-        assert [type(one) for one in found] == [NodeTooOld] * 3
-
-
 async def test_ensure_compares_the_option(api: Api) -> None:
     async with Client([api.address]) as client:
         await client.put_limit(LimitScope.QUEUE, "q", concurrency=1)
@@ -105,11 +87,3 @@ async def test_wildcards_take_only_their_own_options(api: Api, scope: LimitScope
     async with Client([api.address]) as client:
         with pytest.raises(InvalidField, match=f"limit.{field}"):
             await client.put_limit(scope, "*", concurrency=1, circuit_breaker=True)
-
-
-async def test_a_breaker_needs_its_level(tmp_path: Path) -> None:
-    async with running_api(tmp_path, level=levels.CIRCUITS - 1) as api, Client([api.address]) as client:
-        with pytest.raises(NodeTooOld):
-            await client.put_limit(LimitScope.HANDLER, "*", circuit_breaker=True)
-        with pytest.raises(NodeTooOld):
-            await client.ensure_limit(LimitSpec(LimitScope.HANDLER, "*", circuit_breaker=True))

@@ -20,7 +20,7 @@ async def send(harness: Harness, task_id: str = "t-1", **settings: object) -> in
 
 
 def hand_over(harness: Harness, leased: Leased, delay_ms: int, retry: int = 0) -> None:
-    """Without `retry`, this is the report of a requeue, or of a worker of 0.7.0."""
+    """Without `retry`, this is the report of a requeue, or of a worker that does not name the job."""
     (execution,), token = leased.executions, leased.token
     if retry:
         note = {"token": token, "execution_id": execution, "progress": {"sequence": 1, "message": retry_message(retry)}}
@@ -78,7 +78,7 @@ async def test_only_the_last_of_several_retries_is_named_and_then_its_dead_lette
     assert await named(harness) == []
 
 
-@pytest.mark.parametrize("is_named", [True, False], ids=["today's worker", "worker of 0.7.0"])
+@pytest.mark.parametrize("is_named", [True, False], ids=["named", "not named"])
 @pytest.mark.parametrize("end", ["cancel", "delete", "revoke", "run early"])
 async def test_the_problem_ends_with_the_retry(harness: Harness, end: str, is_named: bool) -> None:
     await send(harness)

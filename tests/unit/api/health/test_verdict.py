@@ -13,7 +13,6 @@ from raftsched.client import Client, HealthProblem, JobSpec, Node, RetryPolicy, 
 from raftsched.dispatch.cluster_view import DiskView, PeerView
 from raftsched.internal.v1 import alerting_pb2, command_pb2
 from raftsched.internal.v1.command_pb2 import Command
-from raftsched.model import levels
 from raftsched.state.queries import failing
 from raftsched.state.results import SessionOpened
 from raftsched.v1 import alert_pb2, cluster_pb2
@@ -254,18 +253,15 @@ async def test_an_expensive_verdict_is_cached(harness: Harness, monkeypatch: pyt
     assert (await harness.client.health()).verdict == Verdict.UNHEALTHY
 
 
-@pytest.mark.parametrize(("level", "expected"), [(levels.LEVEL_1, Verdict.UNKNOWN), (levels.LEVEL_2, Verdict.HEALTHY)])
-async def test_many_successes_hide_nothing_at_earlier_levels(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, level: int, expected: Verdict
-) -> None:
+async def test_many_successes_hide_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(failing, "MAX_WORK", 50)
-    async with running_api(tmp_path, level=level) as api, Client([api.address]) as client:
+    async with running_api(tmp_path) as api, Client([api.address]) as client:
         harness = Harness(client, api.core)
         # Together they fill several of a scan's widest reads.
         for _ in range(3):
             await client.create_many([JobSpec("h", run_at=harness.now)] * 900)
             api.core.succeed(harness.lease_after(seconds=0))
-        assert (await client.health(linearizable=True)).verdict == expected
+        assert (await client.health(linearizable=True)).verdict == Verdict.HEALTHY
         await harness.create(run_at=harness.now)
         api.core.fail(harness.lease_after(seconds=0))
         assert [one.kind for one in await problems(harness)] == ["FAILING", "DEAD_LETTERS"]

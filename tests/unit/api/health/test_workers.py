@@ -1,18 +1,15 @@
 """Health, `why`, the worker list and the metrics name an absent or an ejected worker."""
 
 from datetime import timedelta
-from pathlib import Path
 
 import pytest
 
 from raftsched.api.metrics import job_families
-from raftsched.client import Client, HealthProblem, InvalidField, JobSpec, RetryPolicy
+from raftsched.client import HealthProblem, InvalidField, JobSpec, RetryPolicy
 from raftsched.internal.v1.command_pb2 import Command, LeaseMany, LeaseShare, OpenSession, Tick
-from raftsched.model import levels
 from raftsched.state.results import Leased, LeasedMany, SessionOpened
 from tests.unit.api.explain.support import checked, why
 from tests.unit.api.harness import Harness
-from tests.unit.api.support import running_api
 
 
 async def problems(harness: Harness) -> tuple[HealthProblem, ...]:
@@ -80,17 +77,6 @@ async def test_an_unproven_ejection_is_named_without_blame_until_it_is_closed(ha
 
     assert await client.close_circuits(worker="web-2") == 1
     await why(harness, 20, "WORKERS_BUSY")
-
-
-async def test_level_6_names_an_ejection_without_the_command_that_it_lacks(tmp_path: Path) -> None:
-    async with running_api(tmp_path, level=levels.LEVEL_6) as api, Client([api.address]) as client:
-        good, bad = await eject(harness := Harness(client, api.core))
-        for _ in range(2):
-            api.core.fail(probe(harness, bad), permanent=False)
-        assert [one.kind for one in await problems(harness)] == ["WORKER_PROBED", "FAILING"]
-        api.core.succeed(api.core.lease(good, limit=1))
-        found = [(one.kind, one.worker, one.command) for one in await problems(harness)]
-        assert found == [("WORKER_EJECTED", "web-2", "raftsched failures")]
 
 
 async def test_a_proven_worker_is_named_in_place_of_the_handler_until_it_recovers(harness: Harness) -> None:

@@ -1,12 +1,8 @@
 """A limit's circuit breaker over REST."""
 
-from pathlib import Path
-
 import pytest
 
-from raftsched.model import levels
-from tests.unit.api.http.support import Http, serving_http
-from tests.unit.api.support import running_api
+from tests.unit.api.http.support import Http
 
 BREAKER = {"circuit_breaker": True}
 ALL_HANDLERS = {"scope": "HANDLER", "name": "*", **BREAKER}
@@ -36,11 +32,3 @@ async def test_a_breaker_is_ensured(http: Http) -> None:
 async def test_a_refusal_names_the_option(http: Http, path: str, value: object) -> None:
     response = await http.send(f"PUT /api/limits/{path}", {"circuit_breaker": value})
     assert (response.status, response.json["errors"][0]["pointer"]) == (400, "/circuit_breaker")
-
-
-async def test_a_breaker_needs_its_level(tmp_path: Path) -> None:
-    async with running_api(tmp_path, level=levels.CIRCUITS - 1) as api, serving_http(api) as http:
-        for line, body in (("PUT /api/limits/handler/*", BREAKER), ("POST /api/limits:ensure", ALL_HANDLERS)):
-            problem = (await http.send(line, body)).json
-            assert (problem["reason"], problem["errors"][0]["pointer"]) == ("NODE_TOO_OLD", "/circuit_breaker")
-        assert (await http.ok("GET /api/limits"))["items"] == []

@@ -6,11 +6,10 @@ from typing import Any
 import pytest
 from google.rpc.code_pb2 import Code
 
-from raftsched.api.calls import level_wait
 from raftsched.api.children.commands import ParentSettings, page_of
 from raftsched.client import AccessMode, Client, IdempotencyConflict, JobSpec, PermissionDenied, RaftschedError, Role
 from raftsched.client.messages import batches
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.rules.job_keys import decision
 from raftsched.v1 import job_pb2
@@ -104,12 +103,6 @@ async def test_rest_merges_updates_and_cancels_and_refuses_odd_combinations(api:
             assert (await http.ok("POST /api/jobs:cancel-by-key", key))["job_ids"] == cancelled
     with pytest.raises(InvalidField, match="a child"):
         page_of([job("k")], ParentSettings("default", "", {}, ""), START_MS)
-
-
-async def test_an_older_cluster_refuses_only_sends_with_keys(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(level_wait, "_TIMEOUT_S", 0)
-    async with running_api(tmp_path, level=levels.LEVEL_3) as api:
-        assert await bulk(api, job("k"), job("")) == ["FAILED_PRECONDITION", (1, False)]
 
 
 async def test_a_key_gives_no_access_to_a_queue_outside_the_grant(tmp_path: Path) -> None:

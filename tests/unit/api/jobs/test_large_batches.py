@@ -11,7 +11,7 @@ from raftsched.api.jobs import new_schedules
 from raftsched.api.jobs.creation import convert_request
 from raftsched.client import Client, JobSpec, NameTaken
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.store import rows
 from raftsched.v1 import job_pb2
 from tests.unit.api.harness import Harness
@@ -57,8 +57,7 @@ async def test_recreated_schedules_keep_their_unswept_ticks(harness: Harness, mo
     assert len(core.machine.schedules_to_extend(core.now_ms + 3 * limits.DAY_MS)) == 10
 
 
-@pytest.mark.parametrize("level", [levels.LEVEL_1, levels.HIGHEST])
-async def test_the_conversion_of_an_abandoned_attempt_stops(level: int) -> None:
+async def test_the_conversion_of_an_abandoned_attempt_stops() -> None:
     crons = [{"expression": f"{minute} 0 * * *", "calendars": [{"calendar": "closed"}]} for minute in range(9)]
     request = job_pb2.BatchCreateJobsRequest(jobs=[{"handler": "h", "cron": cron} for cron in crons])
     begun, abandoned, ended, lookups = threading.Event(), threading.Event(), threading.Event(), []
@@ -72,7 +71,7 @@ async def test_the_conversion_of_an_abandoned_attempt_stops(level: int) -> None:
     def work() -> None:
         try:
             with pytest.raises(asyncio.CancelledError):
-                convert_request(request, START_MS, find, level=level)
+                convert_request(request, START_MS, find)
             lookups.append("stopped")
         finally:
             ended.set()

@@ -31,11 +31,16 @@ from tests.unit.state.support.machines import START_MS, Node, profile
 DAILY = job_pb2.Cron(expression="@daily").SerializeToString()
 
 
-def command(jobs: list[Any], level: int, key: str = "key") -> command_pb2.CreateJobs:
+def command(jobs: list[Any], key: str = "key") -> command_pb2.CreateJobs:
     request = job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id=key)
-    create = convert_request(request, START_MS, no_calendar, level=level).create_jobs
+    create = convert_request(request, START_MS, no_calendar).create_jobs
     assert request == job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id=key)
     return create
+
+
+def unpacked(jobs: Any, key: str, now_ms: int = START_MS) -> command_pb2.CreateJobs:
+    """Returns the form with a message for each job."""
+    return convert.create_jobs_command(jobs, key, now_ms, batch=True, find_calendar=no_calendar).create_jobs
 
 
 @pytest.mark.suite("long")
@@ -45,7 +50,7 @@ def test_both_forms_write_the_same_rows(tmp_path: Path) -> None:
     with closing(one.machine), closing(other.machine):
         for number in range(30):
             jobs = [any_job(rng) for _ in range(rng.randint(2, 100))]
-            singly, packed = (command(jobs, level, str(number)) for level in (1, 2))
+            singly, packed = unpacked(jobs, str(number)), command(jobs, str(number))
             assert len(singly.jobs) == len(packed.packed.names) == len(jobs)
             assert singly.fingerprint == packed.fingerprint
             assert all(one == canonical_bytes(command_pb2.Profile.FromString(one)) for one in packed.profiles)
@@ -111,10 +116,10 @@ def test_cached_cron_schedules_have_the_ticks_that_are_computed_for_a_single_job
     ]
     request = job_pb2.BatchCreateJobsRequest(jobs=[job(run_at=None, cron=cron) for cron in crons], request_id="key")
     for later_ms in (-1, 0, 1, 60_000, 120_000, PERIOD_MS - 1, *(rng.randrange(2 * PERIOD_MS) for _ in range(20))):
-        packed = convert_request(request, START_MS + later_ms, no_calendar, level=2).create_jobs
+        packed = convert_request(request, START_MS + later_ms, no_calendar).create_jobs
         with monkeypatch.context() as without_cache:
             without_cache.setattr(cached_crons, "_MOST_BYTES", 0)
-            singly = convert_request(request, START_MS + later_ms, no_calendar).create_jobs
+            singly = unpacked(request.jobs, "key", START_MS + later_ms)
         assert packed.packed.schedules[:] == [one.schedule for one in singly.jobs]
         assert (packed.schedules[:], packed.fingerprint) == (singly.schedules[:], singly.fingerprint)
 
@@ -186,25 +191,24 @@ def test_an_invalid_job_after_valid_jobs_is_named(bad: job_pb2.Job, field: str) 
 
 
 @pytest.mark.parametrize(
-    ("level", "corrupt"),
+    "corrupt",
     [
-        (1, lambda _create: None),
-        (2, lambda create: create.packed.names.pop()),
-        (2, lambda create: create.packed.labels[0].values.pop()),
-        (2, lambda create: create.packed.labels.add(key="a", jobs=[0], values=[""])),
-        (2, lambda create: create.packed.labels.add(key="b")),
-        (2, lambda create: create.packed.labels.add(key="b", jobs=[2], values=[""])),
-        (2, lambda create: create.packed.labels.add(key="b", jobs=[0, 0], values=["", ""])),
-        (2, lambda create: create.packed.labels.add(key="b" * 256, jobs=[0], values=[""])),
-        (2, lambda create: create.profiles.append(profile(dependency_rule=1).SerializeToString())),
+        lambda create: create.packed.names.pop(),
+        lambda create: create.packed.labels[0].values.pop(),
+        lambda create: create.packed.labels.add(key="a", jobs=[0], values=[""]),
+        lambda create: create.packed.labels.add(key="b"),
+        lambda create: create.packed.labels.add(key="b", jobs=[2], values=[""]),
+        lambda create: create.packed.labels.add(key="b", jobs=[0, 0], values=["", ""]),
+        lambda create: create.packed.labels.add(key="b" * 256, jobs=[0], values=[""]),
+        lambda create: create.profiles.append(profile(dependency_rule=1).SerializeToString()),
     ],
 )
-def test_columns_are_refused_at_level_1_or_if_they_do_not_fit(
-    tmp_path: Path, level: int, corrupt: Callable[[command_pb2.CreateJobs], object]
+def test_columns_are_refused_if_they_do_not_fit(
+    tmp_path: Path, corrupt: Callable[[command_pb2.CreateJobs], object]
 ) -> None:
-    create = command([job(labels={"a": "1"})] * 2, 2)
+    create = command([job(labels={"a": "1"})] * 2)
     corrupt(create)
-    node = Node(tmp_path, level=level)
+    node = Node(tmp_path)
     with closing(node.machine):
         assert isinstance(node.want(Rejected, create).error, InvalidField)
         assert node.table("jobs") == []

@@ -1,17 +1,16 @@
 """A worker gets each payload with that payload's content type."""
 
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from raftsched.client import Client, IdempotencyConflict, NodeTooOld, OverlapPolicy
+from raftsched.client import Client, IdempotencyConflict, OverlapPolicy
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.content_types import JSON, TEXT, UNKNOWN
 from tests.unit.api.apply.support import received
 from tests.unit.api.http.support import NIGHTLY, serving_http
-from tests.unit.api.support import START_MS, Api, running_api
+from tests.unit.api.support import START_MS, Api
 
 VENDOR = "application/vnd.api+json"
 
@@ -68,15 +67,3 @@ async def test_a_backfill_takes_a_new_payload_with_its_type(api: Api, sdk: Clien
     await sdk.update(job.id, payload="new")
     api.core.apply(command_pb2.Command(tick=command_pb2.Tick(limit=10)))
     assert received(api) == (b"new", TEXT)
-
-
-async def test_level_2_keeps_the_type_of_the_job_and_refuses_another(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("raftsched.api.calls.level_wait._TIMEOUT_S", 0.0)
-    async with running_api(tmp_path, level=2) as api, Client([api.address]) as sdk:
-        job = await sdk.create("h", cron="@yearly")
-        await sdk.trigger(job.id, payload=[1])
-        assert received(api) == (b"[1]", UNKNOWN)
-        with pytest.raises(NodeTooOld):
-            await sdk.trigger(job.id, payload=b"a", content_type="text/csv")

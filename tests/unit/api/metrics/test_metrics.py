@@ -22,8 +22,8 @@ from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node, create_
 
 
 @pytest.fixture
-def node(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Node]:
-    node = Node(tmp_path, level=getattr(request, "param", 2))
+def node(tmp_path: Path) -> Iterator[Node]:
+    node = Node(tmp_path)
     yield node
     node.check()
     node.machine.close()
@@ -109,22 +109,6 @@ def test_the_awaited_run_does_not_advance_until_the_job_succeeds(node: Node) -> 
     assert values(node, "paused_jobs") == {"default": 1}
     node.do(command_pb2.DeleteJob(job=job))
     assert (minutes("awaited_run"), values(node, "paused_jobs")) == ([], {"default": 0})
-
-
-@pytest.mark.parametrize("node", [1], indirect=True)
-def test_rows_of_level_1_are_counted_in_steps_while_they_change(node: Node) -> None:
-    leased = node.run(node.open_session(), 6, namespace="old")
-    node.fail(leased.token, leased.executions, permanent=True)
-    jobs = [create_watched(node, ticks_ms=minutely(9), namespace="old") for _ in range(6)]
-    node.batch(*(command_pb2.PauseJob(job=job) for job in jobs))
-    node.do(command_pb2.SetLevel(level=2, release="0.2.0"))
-    node.tick(2)
-    assert values(node, "dead_letters") == {"default": 0, "old": 2, "other": 4}
-    node.batch(*(command_pb2.DeleteJob(job=job) for job in (jobs[0], jobs[-1], leased.jobs[0], leased.jobs[-1])))
-    while node.machine.next_deadline_ms() <= node.now_ms:
-        node.tick(2)
-    assert values(node, "dead_letters") == values(node, "paused_jobs") == {"default": 0, "old": 4}
-    assert len(values(node, "job_awaited_run_timestamp_seconds")) == 4
 
 
 @pytest.mark.suite("long")

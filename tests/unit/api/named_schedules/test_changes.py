@@ -1,7 +1,6 @@
-"""ChangeSchedules on one node: refusals, repeats, races, and the requests of release 0.6.0."""
+"""ChangeSchedules on one node: refusals, repeats, races, and the requests of old outbox rows."""
 
 import asyncio
-from datetime import UTC, datetime
 from functools import reduce
 from pathlib import Path
 from typing import Any
@@ -9,13 +8,17 @@ from typing import Any
 import pytest
 
 from raftsched.api.named_schedules import refreshing
-from raftsched.client import Client, ExecutionState, LimitScope, NodeTooOld, Worker
+from raftsched.client import Client, ExecutionState, LimitScope
 from raftsched.common.schedule_owners import application_of
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
+from raftsched.node.conversion.archive import sealed_module
 from raftsched.state.commands.cancelled_backlog import RECHECK_MS
+from raftsched.store.jobs import declared_keys
 from raftsched.v1 import apply_pb2, apply_pb2_grpc, job_pb2
-from tests.unit.api.support import Api, refused, running_api
+from tests.unit.api.old_rows import serving_converted
+from tests.unit.api.support import Api, refused
+from tests.unit.state.support.machines import create_command
+from tests.unit.state.support.sealed import SealedNode
 
 HOURLY = {"interval": {"every": {"seconds": 3_600}}}
 
@@ -38,15 +41,11 @@ async def stored(api: Api, **request: Any) -> dict[str, bytes]:
     return {job.name.removeprefix("h@"): job.payload for job in page.jobs}
 
 
-async def as_in_0_6(api: Api, name: str, payload: bytes | None, **fields: Any) -> list[int]:
-    """Saves a schedule as that release does, or removes it without a payload. Returns the ids in the results."""
+async def as_stored(api: Api, name: str, payload: bytes | None, **fields: Any) -> list[int]:
+    """Saves a schedule as an old outbox row does, or removes it without a payload. Returns the ids in the results."""
     jobs = [] if payload is None else [job_pb2.Job(handler="h", name=f"h@{name}", payload=payload, **HOURLY)]
     request = apply_pb2.ApplyRequest(application=application_of(f"h@{name}"), jobs=jobs, prune=not jobs, **fields)
     return [one.id for one in (await apply_pb2_grpc.ApplyServiceStub(api.channel).Apply(request)).results]
-
-
-def raise_level(api: Api) -> None:
-    api.core.apply(command_pb2.Command(set_level={"level": levels.NAMED_SCHEDULES, "release": "0.7.0"}))
 
 
 @pytest.mark.parametrize(
@@ -224,38 +223,40 @@ async def test_the_changes_of_users_push_no_operators_action_out_of_the_audit_tr
     assert [one.action async for one in sdk.audit(linearizable=True)] == ["job.update", "job.update", "limit.put"]
 
 
-async def test_the_schedules_and_requests_of_0_6_carry_over(tmp_path: Path) -> None:
-    async with running_api(tmp_path, level=levels.LEVEL_6) as api:
-        jobs = [await as_in_0_6(api, name, b"1", request_id="early") for name in "ab"]
-        await as_in_0_6(api, "c", None, request_id="nothing", remember_request=True)
-        raise_level(api)
-        results = await change(api, save("a", payload=b"2"), save("c"), save("d"))
-        assert [[results[0].job_id], await as_in_0_6(api, "b", b"2")] == jobs
-        await as_in_0_6(api, "a", b"1", request_id="early")
-        await as_in_0_6(api, "c", None, request_id="nothing", remember_request=True)
-        assert await stored(api) == {"a": b"2", "b": b"2", "c": b"", "d": b""}
-        await as_in_0_6(api, "e", None, request_id="unknown name")
-        await change(api, save("e"), save("f"))
-        await as_in_0_6(api, "e", None, request_id="unknown name")
-        for name in "abdf":
-            assert await as_in_0_6(api, name, None)
-        assert await stored(api) == {"c": b"", "e": b""}
+async def test_the_requests_of_old_outbox_rows_change_the_same_schedules(api: Api) -> None:
+    jobs = [await as_stored(api, name, b"1", request_id="early") for name in "ab"]
+    await as_stored(api, "c", None, request_id="nothing", remember_request=True)
+    results = await change(api, save("a", payload=b"2"), save("c"), save("d"))
+    assert [[results[0].job_id], await as_stored(api, "b", b"2")] == jobs
+    await as_stored(api, "a", b"1", request_id="early")
+    await as_stored(api, "c", None, request_id="nothing", remember_request=True)
+    assert await stored(api) == {"a": b"2", "b": b"2", "c": b"", "d": b""}
+    await as_stored(api, "e", None, request_id="unknown name")
+    await change(api, save("e"), save("f"))
+    await as_stored(api, "e", None, request_id="unknown name")
+    for name in "abdf":
+        assert await as_stored(api, name, None)
+    assert await stored(api) == {"c": b"", "e": b""}
 
 
-async def test_below_level_7_every_change_is_refused(tmp_path: Path) -> None:
-    async with running_api(tmp_path, level=levels.LEVEL_6) as api:
-        task = Worker([api.address]).task(name="h")(lambda: None)
-        first = task.using(request_id="first").recurring("a", cron="@hourly")
-        zoned = task.recurring("b", every=86_400, time_zone="UTC", start=datetime(2080, 1, 1, tzinfo=UTC))
-        for needs_level in (first.aschedule(), task.apause("a"), task.aunschedule("a"), zoned.aschedule()):
-            with pytest.raises(NodeTooOld, match="hold = true"):
-                await needs_level
-        async with refused() as error:
-            await api.jobs.CreateJob(job_pb2.CreateJobRequest(job=zoned.prepare().change.save))
-        assert error.reason == "NODE_TOO_OLD"
-        raise_level(api)
-        await first.aschedule()
-        assert [*await stored(api)] == ["a"]
+async def test_a_schedule_that_an_earlier_release_applied_carries_over(tmp_path: Path) -> None:
+    old = SealedNode(tmp_path / "state", level=6)
+    for name in ("h@a", "h@b"):
+        declared = command_pb2.Declaration(kind=apply_pb2.RESOURCE_KIND_JOB, namespace="default", name=name)
+        declared.owner = f"default/{application_of(name)}"
+        guard = sealed_module("store.jobs.declarations").guard(old.machine.view(), declared)
+        create = create_command(
+            every_ms=3_600_000, due_ms=old.now_ms + 3_600_000, names=[name], handler="h", payloads=[b"1"]
+        )
+        ensure = command_pb2.Ensure(declaration=declared, guard=guard, create=create)
+        once = {"about": declared_keys.about_job("default", name), "key": "early", "fingerprint": bytes(16)}
+        old.batch(command_pb2.Command(ensure=ensure, once=once))
+    async with serving_converted(old) as (api, _):
+        assert await stored(api) == {"a": b"1", "b": b"1"}
+        assert (await change(api, save("a", payload=b"2")))[0].job_id == 1
+        await as_stored(api, "a", b"1", request_id="early")
+        assert await as_stored(api, "b", None)
+        assert await stored(api) == {"a": b"2"}
 
 
 async def test_a_batch_takes_the_same_saves_for_changes_as_single_calls_do(api: Api) -> None:

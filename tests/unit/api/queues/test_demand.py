@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from raftsched.client import Client, InvalidField, JobSpec, LimitScope
-from raftsched.model import levels
 from raftsched.state.queries import demand
 from tests.soak import seeds
 from tests.unit.api.harness import Harness
@@ -92,9 +91,8 @@ async def test_the_end_of_long_jobs_does_not_raise_the_demand(harness: Harness) 
     assert await harness.client.demand("default") == 4
 
 
-@pytest.mark.parametrize("level", [levels.LEVEL_1, levels.HIGHEST])
-async def test_failing_jobs_are_work_at_any_level(tmp_path: Path, level: int) -> None:
-    async with running_api(tmp_path, level=level) as api, Client([api.address]) as client:
+async def test_failing_jobs_are_work(tmp_path: Path) -> None:
+    async with running_api(tmp_path) as api, Client([api.address]) as client:
         await client.create("h")
         api.core.fire()
         api.core.fail(api.core.lease(api.core.open_session()))

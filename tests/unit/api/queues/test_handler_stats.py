@@ -1,19 +1,15 @@
 """The statistics of handlers, through the client."""
 
 from datetime import timedelta
-from pathlib import Path
 
 import pytest
 
-from raftsched.api.calls import level_wait
-from raftsched.client import Client, HandlerOrder, InvalidField, JobSpec, NodeTooOld
+from raftsched.client import HandlerOrder, InvalidField, JobSpec
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.node.timings_loop import BACKLOG_EVERY_S
 from raftsched.store import keys
 from tests.unit.api.harness import Harness
 from tests.unit.api.queues.support import timings_loop
-from tests.unit.api.support import running_api
 
 SECOND = timedelta(seconds=1)
 
@@ -79,13 +75,3 @@ async def test_many_handlers_are_proposed_at_a_bounded_rate_and_listed_in_pages(
     assert totals == [100, 100, 200, 250]
     report = await harness.client.handler_stats(order=HandlerOrder.NAME, limit=240, linearizable=True)
     assert [one.handler for one in report.handlers] == [f"h{number:03}" for number in range(240)]
-
-
-async def test_the_statistics_need_level_6(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(level_wait, "_TIMEOUT_S", 0)
-    async with running_api(tmp_path, level=levels.LEVEL_5) as api, Client([api.address]) as client:
-        await run(Harness(client, api.core), "h", 1, 1)
-        timings_loop(api.core).poll(0, is_draining=False)
-        assert not api.core.machine.job_metrics.timings
-        with pytest.raises(NodeTooOld):
-            await client.handler_stats()

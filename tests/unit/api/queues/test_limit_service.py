@@ -10,12 +10,13 @@ import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.api.queues import limit_service
-from raftsched.client import InvalidField, JobSpec, Limit, LimitScope, LimitSpec, NodeTooOld
+from raftsched.client import InvalidField, JobSpec, Limit, LimitScope, LimitSpec
 from raftsched.client.async_client import Client
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.v1 import job_pb2, limit_pb2, limit_pb2_grpc
-from tests.unit.api.support import START_MS, Api, refused, running_api
+from tests.unit.api.old_rows import serving_converted
+from tests.unit.api.support import START_MS, Api, refused
+from tests.unit.state.support.sealed import SealedNode
 
 EVERY = timedelta(minutes=1)
 QUEUE, TENANT, HANDLER = limit_pb2.LIMIT_SCOPE_QUEUE, limit_pb2.LIMIT_SCOPE_TENANT, limit_pb2.LIMIT_SCOPE_HANDLER
@@ -221,15 +222,13 @@ async def test_a_key_without_a_limit_has_a_limit_of_one(api: Api, sdk: Client) -
     assert (await sdk.update("vacuum", concurrency_key="disk")).concurrency_limit == 1
 
 
-async def test_a_star_from_level_3_is_warned_of_until_it_is_put_again(tmp_path: Path) -> None:
-    async with running_api(tmp_path, level=levels.LEVEL_3) as api, Client([api.address]) as client:
-        old = await client.put_limit(LimitScope.TENANT, "*", concurrency=2)
-        assert "put again at level 4" in old.warning
+async def test_a_star_from_an_earlier_level_is_warned_of_until_it_is_put_again(tmp_path: Path) -> None:
+    sealed = SealedNode(tmp_path / "state", level=3)
+    sealed.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name="*", concurrency=2))
+    async with serving_converted(sealed) as (_, client):
+        (old,) = [one async for one in client.limits()]
+        assert "put again" in old.warning
         assert not old.is_default
-        assert old.warning in (await client.health()).summary
-        with pytest.raises(NodeTooOld):
-            await client.create("h", delay=0, concurrency_key="k", concurrency_rate_per_s=1)
-        api.core.apply(command_pb2.Command(set_level={"level": levels.LEVEL_4, "release": "0.4.0"}))
         assert not (await client.ensure_limit(LimitSpec(LimitScope.TENANT, "*", concurrency=2))).differences
         assert [one async for one in client.limits()] == [old]
         assert old.warning in (await client.health()).summary

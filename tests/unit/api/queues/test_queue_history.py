@@ -1,18 +1,14 @@
 """The history and the outlook of a queue, through the client."""
 
 from datetime import timedelta
-from pathlib import Path
 
 import pytest
 
-from raftsched.api.calls import level_wait
-from raftsched.client import Client, JobSpec, NodeTooOld, QueueNotFound, QueueOutlook
-from raftsched.model import levels
+from raftsched.client import JobSpec, QueueNotFound, QueueOutlook
 from raftsched.node.timings_loop import EVERY_S
 from raftsched.state.queries import queues as queue_queries
 from tests.unit.api.harness import Harness
 from tests.unit.api.queues.support import timings_loop
-from tests.unit.api.support import running_api
 
 
 async def test_a_history_has_outcomes_waits_and_durations(harness: Harness) -> None:
@@ -53,19 +49,6 @@ async def test_timings_are_proposed_rarely_and_never_when_idle(harness: Harness)
     assert [await proposals(now_s) for now_s in (0, 1, EVERY_S)] == [1, 0, 1]
     assert await proposals(EVERY_S + 1, is_draining=True) == 1
     assert await proposals(100, works=False) == 0
-
-
-async def test_a_history_needs_level_3(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(level_wait, "_TIMEOUT_S", 0)
-    async with running_api(tmp_path, level=levels.LEVEL_2) as api, Client([api.address]) as client:
-        harness = Harness(client, api.core)
-        await harness.create()
-        api.core.succeed(harness.lease_after(seconds=0))
-        before = api.core.machine.applied_index
-        timings_loop(api.core).poll(0, is_draining=False)
-        assert (api.core.machine.applied_index, bool(api.core.machine.job_metrics.timings)) == (before, False)
-        with pytest.raises(NodeTooOld):
-            await client.queue_history("default")
 
 
 async def test_an_outlook_counts_retries_and_scheduled_jobs(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 
 from raftsched.api.metrics import job_families
-from raftsched.client import InvalidField, JobSpec, NodeTooOld, QueueNotFound
+from raftsched.client import InvalidField, JobSpec, QueueNotFound
 from raftsched.state.queries import backlogs, queues
 from raftsched.state.queries.backlogs import queue_figures
 from tests.unit.api.harness import Harness
@@ -120,23 +120,8 @@ async def test_pages_join_the_queues_of_jobs_workers_and_pauses(
     assert [worker.session async for worker in harness.client.workers(queue="mail", page_size=1)] == sessions[::2]
 
 
-async def test_typos_bad_names_and_level_1_are_refused(harness: Harness) -> None:
+async def test_typos_and_bad_names_are_refused(harness: Harness) -> None:
     for call in (harness.client.get_queue, harness.client.pause_queue, harness.client.resume_queue):
         for name, error in (("typo", QueueNotFound), ("", InvalidField), ("No Queue", InvalidField)):
             with pytest.raises(error):
                 await call(name)
-    harness.core.machine.level = 1
-    with pytest.raises(NodeTooOld):
-        await harness.client.pause_queue("default")
-
-
-async def test_a_pause_waits_for_the_level_of_a_new_cluster(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
-    await harness.client.create("h")
-    machine = harness.core.machine
-    level, machine.level = machine.level, 1
-
-    async def catch_up(*_: object) -> None:
-        machine.level = level
-
-    monkeypatch.setattr("raftsched.api.core_gate.CoreGate.wait_readable", catch_up)
-    assert (await harness.client.pause_queue("default")).paused

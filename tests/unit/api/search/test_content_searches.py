@@ -5,17 +5,16 @@ import json
 import shlex
 import threading
 from collections.abc import AsyncIterator, Callable
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from raftsched.api.bulk import service as bulk_service
 from raftsched.api.search import search_page
-from raftsched.client import BulkKind, Client, InvalidField, JobOrder, NodeTooOld
+from raftsched.client import BulkKind, Client, InvalidField, JobOrder
 from raftsched.dispatch import bulk_loop
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.payload_text import Phrase
 from raftsched.raft.background import ThreadBackground
 from raftsched.state.queries import bulk_search
@@ -27,7 +26,7 @@ from raftsched.v1.bulk_pb2 import BulkAction
 from raftsched.v1.job_pb2 import JobFilter
 from tests.unit.api.bulk.bulk_leader import Leader
 from tests.unit.api.search.support import MINUTE, START, fail_next
-from tests.unit.api.support import Api, running_api
+from tests.unit.api.support import Api
 from tests.unit.cli.conftest import CommandLine
 from tests.unit.state.support.machines import create_command
 from tests.waiting import DEADLINE_S
@@ -197,17 +196,6 @@ async def test_a_bulk_cancel_takes_only_the_due_jobs_that_match(api: Api, client
     while leader.poll():
         api.core.machine.commit()
     assert [(await client.get(job)).state for job in (5, 6)] == ["CANCELLED", "SCHEDULED"]
-
-
-async def test_a_bulk_action_needs_level_5_but_a_list_does_not(tmp_path: Path) -> None:
-    async with running_api(tmp_path, level=levels.LEVEL_4) as api, Client([api.address]) as client:
-        await client.create("ship", payload=b"4711", key="4711", delay=60)
-        for field in ("text", "payload_contains", "key"):
-            where: Any = {field: "4711"}
-            assert [job.id async for job in client.list(**where)] == [1]
-            with pytest.raises(NodeTooOld) as caught:
-                await client.create_bulk_action(BulkKind.DELETE_JOBS, **where)
-            assert field in caught.value.field
 
 
 @pytest.mark.usefixtures("client")

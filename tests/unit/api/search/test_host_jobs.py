@@ -1,7 +1,6 @@
 """ListJobs with `host_jobs` finds every job of a host, at a cost that does not depend on other jobs."""
 
 from collections.abc import AsyncIterator
-from contextlib import closing
 from functools import partial
 from itertools import product
 from pathlib import Path
@@ -12,12 +11,11 @@ from raftsched.api.jobs.listing import JobListing
 from raftsched.api.search import search_page
 from raftsched.api.search.paging import Listing, encode_text_token, encode_token
 from raftsched.client import Client, InvalidField, JobOrder, JobSpec, JobState
-from raftsched.internal.v1 import command_pb2
-from raftsched.model import errors, levels
+from raftsched.model import errors
 from raftsched.state.queries.search import host_jobs
 from raftsched.v1.job_pb2 import JobFilter, ListJobsRequest
 from tests.unit.api.support import Api
-from tests.unit.state.support.machines import Node
+from tests.unit.state.support.sealed import SealedNode
 from tests.unit.state.support.searches import all_pages
 
 # As prefixes of names, these queues sort in another order than on their own.
@@ -85,13 +83,11 @@ async def test_other_jobs_add_no_cost(api: Api, client: Client, monkeypatch: pyt
 
 
 @pytest.mark.parametrize("limit", [1, 10])
-def test_names_from_level_1_are_found_after_the_others(tmp_path: Path, limit: int) -> None:
-    node, shell = Node(tmp_path / "state", level=levels.LEVEL_1), {"handler": "shell.run", "queue": "db"}
-    with closing(node.machine):
-        old = node.create(2, names=["crontab:/etc/crontab:0123456789abcdef", "db/backup"], **shell)
-        node.create(2, names=["backup", "web/backup"], **shell)
-        for level in range(levels.LEVEL_2, levels.HIGHEST + 1):
-            node.do(command_pb2.SetLevel(level=level, release=levels.RELEASE_OF_LEVEL[level]))
+def test_hashed_names_are_found_after_the_others(tmp_path: Path, limit: int) -> None:
+    sealed, shell = SealedNode(tmp_path / "state", level=1), {"handler": "shell.run", "queue": "db"}
+    old = sealed.create(2, names=["crontab:/etc/crontab:0123456789abcdef", "db/backup"], **shell)
+    sealed.create(2, names=["backup", "web/backup"], **shell)
+    with sealed.converted() as node:
         new = node.create(names=["db/vacuum"], **shell)
         node.machine.commit()
         with node.store.read() as view:

@@ -3,17 +3,15 @@
 import asyncio
 import shlex
 from collections.abc import AsyncIterator
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from raftsched.api.search import search_page
-from raftsched.client import BulkKind, Client, JobOrder, JobSpec, Node, NodeTooOld, RaftschedError, WorkflowSpec
-from raftsched.model import levels
+from raftsched.client import BulkKind, Client, JobOrder, JobSpec, Node, RaftschedError, WorkflowSpec
 from tests.unit.api.bulk.bulk_leader import Leader
 from tests.unit.api.search.support import MINUTE, START, fail_next
-from tests.unit.api.support import Api, running_api
+from tests.unit.api.support import Api
 from tests.unit.cli.conftest import CommandLine
 
 
@@ -78,16 +76,6 @@ async def test_a_bulk_action_takes_steps_only_when_asked(api: Api, client: Clien
     while leader.poll():
         api.core.machine.commit()
     assert [job.id async for job in client.list() if job.pause_time] == [3]
-
-
-async def test_a_bulk_action_needs_level_3_for_the_new_filters(tmp_path: Path) -> None:
-    async with running_api(tmp_path, level=levels.LEVEL_2) as api, Client([api.address]) as client:
-        await client.create("etl", name="hourly", cron="30 * * * *")
-        cases: list[Any] = [{"recurring": True}, {"name_contains": "hour", "search_steps": True}]
-        for where in cases:
-            assert [job.id async for job in client.list(**where)] == [1]
-            with pytest.raises(NodeTooOld):
-                await client.create_bulk_action(BulkKind.DELETE_JOBS, **where)
 
 
 @pytest.mark.usefixtures("client")

@@ -2,23 +2,25 @@
 
 import asyncio
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from raftsched.api.schedules.recurrence import no_calendar
+from raftsched.api.workflows.convert import create_workflow_command
 from raftsched.client import (
     Client,
     JobSpec,
     JobStateForbids,
     Node,
-    NodeTooOld,
     OverlapRefused,
     WorkflowNotFound,
     WorkflowSpec,
     WorkflowState,
 )
-from raftsched.internal.v1 import command_pb2
+from raftsched.v1.workflow_pb2 import WorkflowNode
 from tests.unit.api.apply.support import (
     MINUTE,
     START,
@@ -30,7 +32,9 @@ from tests.unit.api.apply.support import (
     run_all,
     with_ticks,
 )
-from tests.unit.api.support import Api, running_api
+from tests.unit.api.old_rows import serving_converted
+from tests.unit.api.support import Api
+from tests.unit.state.support.sealed import SealedNode
 
 INDEX = Node("index", JobSpec("index"), depends_on=["mail"])
 
@@ -175,18 +179,21 @@ async def test_a_replaced_one_off_runs_only_in_its_new_form(api: Api, sdk: Clien
     assert run_all(api, 30) == [("extract", 60), ("load", 60), ("mail", 60), ("index", 60)]
 
 
-async def test_a_workflow_from_level_1_is_listed_and_later_managed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("raftsched.api.calls.level_wait._TIMEOUT_S", 0.0)
-    async with running_api(tmp_path, level=1) as api, Client([api.address]) as sdk:
-        await sdk.create_workflow(etl().nodes)
-        run_all(api, 60, failing=["load"])
+async def test_a_workflow_from_the_first_level_is_listed_and_managed(tmp_path: Path) -> None:
+    old = SealedNode(tmp_path / "state", level=1)
+    nodes = [
+        WorkflowNode(name="extract", job={"handler": "h", "interval": {"every": {"seconds": 60}}}),
+        WorkflowNode(name="load", job={"handler": "h"}, depends_on=["extract"]),
+    ]
+    old.do(create_workflow_command(nodes, "key", old.now_ms, no_calendar).create_jobs)
+    old.advance(60_000)
+    for end in (old.ack, partial(old.fail, permanent=True)):
+        old.tick()
+        old.fire()
+        leased = old.lease(old.open_session())
+        end(leased.token, leased.executions)
+    async with serving_converted(old) as (_, sdk):
         assert [one.last_run.failed_nodes async for one in sdk.workflows()] == [("load",)]
-        for call in (sdk.pause_workflow(1), sdk.ensure_workflow(etl())):
-            with pytest.raises(NodeTooOld):
-                await call
-        api.core.apply(command_pb2.Command(set_level=command_pb2.SetLevel(level=2, release="0.2.0")))
         assert (await sdk.pause_workflow(1)).state == "PAUSED"
 
 

@@ -363,8 +363,10 @@ async def test_a_worker_that_arrives_during_a_removal_keeps_its_schedule(
 async def test_a_pause_outlasts_a_rollback_and_a_cancel(fleet: Fleet) -> None:
     fleet.stop(await fleet.start({"a": 1}))
     await fleet.client.pause("a", "deletes too much")
-    # A worker of 0.3.0 makes this call.
-    assert await fleet.client.apply([], application="tasks.shop", prune=True, take_over=True) == []
+    # Workers before 1.0.0 make these calls.
+    for specs in ([], [JobSpec("a", name="a", every=2 * EVERY_S)]):
+        with pytest.raises(InvalidField, match=r"application: tasks\.shop .* upgrade its SDK to 1\.0\.0"):
+            await fleet.client.apply(specs, application="tasks.shop", prune=True, take_over=True)
     assert await registrar({}).register(fleet.client) == []
     await fleet.start({"a": 2})
     for _ in range(3):
