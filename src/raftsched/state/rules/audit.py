@@ -138,10 +138,7 @@ def link_jobs(context: ApplyContext, record_id: int, jobs: Iterable[int], namesp
 
 
 def namespaces_of(context: ApplyContext, jobs: Iterable[int]) -> set[str]:
-    """Returns the namespaces of those jobs that exist.
-
-    Empty before level 3, when records were not indexed by namespace.
-    """
+    """Returns the namespaces of those jobs that exist."""
     found = job_table.get_many(context.writer, [keys.pack_id(job) for job in jobs])
     profile_ids = arrays.ints([int.from_bytes(job_row[rows.JOB_PROFILE]) for _, job_row in found])
     return {traits.source.namespace for traits in context.catalog.columns(profile_ids).counts}
@@ -208,7 +205,7 @@ def _affected_predecessors(context: ApplyContext, action: str, operation: Any, j
 
 
 def _namespaces_of_ended_grant(context: ApplyContext, operation: Any) -> set[str]:
-    """Returns the namespace, if any, of the grant that the operation revokes or replaces. Empty before level 4."""
+    """Returns the namespace, if any, of the grant that the operation revokes or replaces."""
     if not isinstance(operation, grants_pb2.PutGrant | grants_pb2.RevokeGrant):
         return set()
     name = operation.grant.name if isinstance(operation, grants_pb2.PutGrant) else operation.name

@@ -5,13 +5,12 @@ many rows adds them to the count, and code that reads large values adds their si
 budget is spent, a later command does the remaining work.
 """
 
-# From level 5 on, reading 2 KiB of a large value counts as a row, even if it is cached.
-
 from raftsched.store.writer import Writer
 
 # Writing this many rows takes about 30 ms of CPU time.
 MAX_ROWS = 3_000
-# In the time of writing one row, a disk with 200 MB/s reads this much.
+# In the time of writing one row, a disk with 200 MB/s reads this much. So reading this much of a large value counts as
+# a row, even if the value is cached.
 BYTES_PER_ROW = 2_048
 
 

@@ -52,6 +52,4 @@ The other parts:
 * `circuits.py` and `worker_circuits.py` limit failing work and failing workers to the probes of `probes.py`.
 * `buckets.py` has the token buckets of concurrency keys, and of the tenants under the default limit.
 * `queues.py` and `queue_meters.py` keep the pauses and statistics of queues.
-
-Levels 1 to 3 use state/earlier/scheduler/ instead, and levels 4 and 5 state/earlier/round_robin/.
 """

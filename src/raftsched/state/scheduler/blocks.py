@@ -66,16 +66,12 @@ class ReadyBlocks:
         self._sparse: set[int] = set()
 
     def load(self, statuses: Statuses) -> Iterator[tuple[int, Records, Ints]]:
-        """Reads the ready blocks. Yields their live records in parts, as (suspicion, records, handle of each).
-
-        A second call yields the records again, and changes nothing.
-        """
+        """Reads the ready blocks. Yields their live records in parts, as (suspicion, records, handle of each)."""
         heads, records, places = read_live(self._writer, statuses)
         queues = records["queue"][arrays.last_positions(places)].tolist()
         if len(queues) != len(heads):
             raise ImpossibleState("a block of the ready queue has no PENDING execution")
-        each = zip(heads, queues, np.bincount(places).tolist(), strict=True)
-        for head, queue, live in () if self._blocks else each:
+        for head, queue, live in zip(heads, queues, np.bincount(places).tolist(), strict=True):
             self._register(head, queue, live)
         handles = arrays.ints([head.number & _HANDLE_MASK for head in heads])
         suspicions = arrays.ints([head.suspicion for head in heads])
@@ -177,7 +173,10 @@ class ReadyBlocks:
 
 
 def _may_list(values: list[bytes], ids: list[int]) -> bool:
-    """Whether a stored ready block contains the bytes of one of these ids. Released levels count any offset."""
+    """Whether a stored ready block contains the bytes of one of these ids.
+
+    A match at any offset counts. A stricter search would change the writes, and so would need a level.
+    """
     if len(ids) > _SEARCHED_SINGLY:
         joined = b"".join(values)
         numbers = arrays.ints(np.ndarray(len(joined) - keys.ID_BYTES + 1, arrays.STORED_INT, joined, strides=(1,)))

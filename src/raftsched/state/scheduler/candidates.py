@@ -162,7 +162,7 @@ class Window:
 
     @cached_property
     def _unbarred(self) -> set[int]:
-        return {group.keyless_lane for group in self.ready.groups.values() if group not in self._barred}
+        return {group.lane_id for group in self.ready.groups.values() if group not in self._barred}
 
     def _next_unbarred(self) -> list[int]:
         found = (self.ready.next_tenant_with(lane >> KEY_BITS, self._position) for lane in self._unbarred)
@@ -205,7 +205,7 @@ class Candidates:
     def lanes(self) -> Lanes:
         """What a division or a limit needs. Read it before any lane is popped."""
         windows, allowance, entries = self.windows, self._allowance, self._entries
-        groups = {group.keyless_lane: group.packed_ids for one in windows for group in one.ready.groups.values()}
+        groups = {group.lane_id: group.packed_ids for one in windows for group in one.ready.groups.values()}
         handlers, namespaces, fifo = arrays.unpack(b"".join([groups[lane] for lane in self.lane_ids])).reshape(-1, 3).T
         packed = np.fromiter(entries, object, len(entries)) if np.count_nonzero(fifo) else np.empty(len(fifo), object)
         tenants = [queue.tenant for queue in self.tenants]

@@ -29,11 +29,10 @@ _EXPIRY_STEP_MS = 60_000
 
 
 class OpenCircuit(NamedTuple):
-    """What queries say about an open circuit, at any level. Unless it is a breaker, its handler is *paced*."""
+    """What queries say about an open circuit. Unless it is a breaker, its handler is *paced*."""
 
     scope: Scope
     is_breaker: bool
-    # These two are 0 if the level does not store them.
     opened_ms: int
     failed_execution: int
     most_leased: int
@@ -51,11 +50,6 @@ class Circuits:
     Invariant: a slot's capacity depends only on its circuit and the time. `limited`, which `Limits` shares, has the
     slots of `open`.
     """
-
-    # Whether an execution under an open circuit leaves its concurrency key to others (key_queues.py).
-    frees_keys = True
-    # Whether a lease leaves probes to other worker pools (reservations.py).
-    has_reservations = True
 
     def __init__(self, writer: Writer, limited: set[int]) -> None:
         self._writer, self._limited = writer, limited

@@ -66,9 +66,7 @@ class LimitedLanes:
         for scope in self._scopes:
             if np.count_nonzero(is_exhausted := scope.sums(counts) >= scope.capacity):
                 elsewhere = None
-                if self._reservations and (
-                    scope.resource != Resource.RATE or self._allowance.circuits.has_reservations
-                ):
+                if self._reservations:
                     elsewhere = self._reservations.lanes_elsewhere(
                         scope.resource, scope.ids[is_exhausted], scope.ids_of
                     )

@@ -1,7 +1,5 @@
 """Keeps the position of each window of tenants (candidates.py), so that a lease continues after the previous one.
 
-Levels 4 and 5 keep the positions of their round-robins here; see state/earlier/round_robin/.
-
 A cursor exists only while its queue, priority or tenant queue has ready executions. Changed cursors are written once
 for each commit, so one that comes and goes in between is never written.
 
@@ -78,10 +76,6 @@ class Cursors:
         cursors, self._cursors = self._cursors, {}
         yield
         self._cursors = cursors
-
-    def forget_all(self) -> None:
-        for scope in [*self._cursors]:
-            self.forget(scope)
 
     def _changed(self, scope: Scope, group: bytes, owners: Collection[int]) -> None:
         if owners:

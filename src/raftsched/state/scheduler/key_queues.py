@@ -199,9 +199,6 @@ class KeyQueues:
         mixed = keys[1:][(places[1:] == places[:-1]) & (lanes_of[1:] != lanes_of[:-1])]
         return [*set((covered if has_peers else np.intersect1d(covered, mixed)).tolist())]
 
-    def has_waiters(self, key: int) -> bool:
-        return any(queues.get(key) for queues in self._waiters.values())
-
     def contested(self, keys: Collection[int]) -> set[int]:
         """Returns those of the keys for which several priorities wait."""
         found: Counter[int] = Counter()

@@ -2,8 +2,8 @@
 
 A lane is not an object. Within its tenant queue it is a number, the *lane id*, with a packed array of entries. The id
 consists of handler, namespace, concurrency limit, rate and concurrency key, with 32 bits each. Lanes that differ only
-in the key are of one *lane group*, whose id is the first four of these fields. The last three are 0 from level 6 on,
-apart from the LANE_FLAGS, because keys then have queues of their own (key_queues.py).
+in the key are of one *lane group*, whose id is the first four of these fields. In a tenant queue the last three
+are 0, apart from the LANE_FLAGS. They are set only where queries describe a key queue (key_queues.py) as lanes.
 """
 
 import struct

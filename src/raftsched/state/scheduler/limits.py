@@ -111,9 +111,6 @@ class Limits:
     exception until `_counts_tenants` is set. The counts also include the stopping handlers.
     """
 
-    # ApplyContext loads those of its level.
-    circuits: Circuits
-
     def __init__(self, writer: Writer, catalog: Catalog) -> None:
         self._writer = writer
         self._catalog = catalog
@@ -125,6 +122,7 @@ class Limits:
         self.slots: Container[int] = self._limits
         # The slots that have a row or an open circuit.
         self.limited: set[int] = set()
+        self.circuits = Circuits(writer, self.limited)
         # The row of the handler `*`.
         self._all_handlers: limit_rows.LimitRow | None = None
         # The keys of the limits that have a circuit breaker.
@@ -134,9 +132,6 @@ class Limits:
         self.weights: dict[int, int] = {}
         # Caches `heaviest_tenants` until a weight changes.
         self._heaviest: list[int] | None = None
-        # The 4-byte ids, as lane keys hold them, of the tenants and the handlers that have a limit or a weight.
-        self.tenants: set[bytes] = set()
-        self.handlers: set[bytes] = set()
         # The default limit. It has no slot, and is in none of the fields above.
         self.default: limit_rows.LimitRow | None = None
         self.tenant_buckets, self.key_buckets = self.buckets = Buckets(writer, _TENANT), Buckets(writer, _KEY)
@@ -148,12 +143,13 @@ class Limits:
                 self._keep(slot_of_row(key, row), key, row)
         # Every execution of a lease may have a different tenant, which makes counting them costly. Tenants are
         # therefore counted only once any tenant has a limit.
-        self._counts_tenants = bool(self.tenants or self.default)
+        self._counts_tenants = bool(self.weights or self.default)
         # By profile: the number of stopping handlers (rules/executions/stopping_handlers.py). Holds no zeros.
         self.stopping_profiles: dict[int, int] = {}
         for profiles in self._blocks():
             self._count(self._by_slot(profiles), 1)
-        # The stopping handlers by slot of their queue, or for those from level 5 of their key. Holds no zeros.
+        # The stopping handlers by slot of their queue. Rows that earlier releases wrote may have no profile, and then
+        # count under their concurrency key instead. Holds no zeros.
         self._stopping: dict[int, int] = {}
         self.count_stopping(list(key_holders.handlers(writer)), 1)
 
@@ -215,10 +211,6 @@ class Limits:
         (self.breakers.add if row.circuit_breaker else self.breakers.discard)(key)
         if _is_of_tenant(slot) and self.weights.get(row.id) != row.weight:
             self.weights[row.id], self._heaviest = row.weight, None
-        self._names_of(slot).add(keys.pack_small_id(row.id))
-
-    def _names_of(self, slot: int) -> set[bytes]:
-        return self.tenants if _is_of_tenant(slot) else self.handlers if slot >> 32 == _HANDLER >> 32 else set()
 
     def delete(self, slot: int) -> None:
         key, row = self._limits.pop(slot)
@@ -229,7 +221,6 @@ class Limits:
         if _is_of_tenant(slot):
             del self.weights[row.id]
             self._heaviest = None
-        self._names_of(slot).discard(keys.pack_small_id(row.id))
         self._writer.delete(self._table, key)
 
     def has_breaker(self, slot: int) -> bool:
@@ -371,14 +362,6 @@ class Limits:
         exempt, limits = _TENANT | default.id, self._limits
         return [slot for slot in slots if _TENANT < slot < _HANDLER and slot != exempt and slot not in limits]
 
-    def acquire_by_profile(self, profiles: ProfileColumns, counts: Mapping[int, int], now_ms: int) -> None:
-        """Like `acquire`, for levels 1 to 3, which write a bucket once for each profile. `counts` is by profile id."""
-        self._count(slots := self._by_slot(profiles), 1)
-        if rated := set(self._rated(slots)):
-            for profile, count in zip(self._catalog.by_id(counts), counts.values(), strict=True):
-                for slot in filter(rated.__contains__, slots_of(profile)):
-                    self._change_bucket(slot, -count, now_ms)
-
     def release(self, profiles: ProfileColumns) -> list[int]:
         """Counts the end of leases. Returns the slots whose concurrency capacity grew.
 
@@ -465,8 +448,6 @@ class Allowance:
         self.has_default = bool(limits.default or limits.tenant_buckets.empty)
         # By slot of a concurrency key: the tokens that the lease has taken at each rate.
         self._tokens: dict[int, dict[Rate, int]] = {}
-        # The keys that were found without a token, with `Buckets.refill_ms`. The ready queue takes them out.
-        self.key_refills_ms: dict[int, int | None] = {}
 
     def left(self, slot: int) -> int:
         """Returns how many more executions the limit of a queue, tenant or handler admits."""
@@ -497,18 +478,12 @@ class Allowance:
         """Returns how many more executions a key admits, for jobs with this limit and rate. It may be negative."""
         slot = _KEY | concurrency_key
         left = concurrency_limit - self._limits.leased_by_slot.get(slot, 0) - self.spent.get(slot, 0)
-        return min(left, self._tokens_left(slot, rate)) if rate else left
+        if not rate:
+            return left
+        return min(left, self._limits.key_buckets.tokens(slot, rate, self.now_ms, self._tokens.get(slot, {}).items()))
 
-    def take_tokens(self, concurrency_key: int, rate: Rate, count: int) -> int:
-        """Returns how many tokens the key has left afterwards."""
-        add_count(self._tokens.setdefault(slot := _KEY | concurrency_key, {}), rate, count)
-        return self._tokens_left(slot, rate)
-
-    def _tokens_left(self, slot: int, rate: Rate) -> int:
-        buckets, charges = self._limits.key_buckets, self._tokens.get(slot, {}).items()
-        if not (tokens := buckets.tokens(slot, rate, self.now_ms, charges)):
-            self.key_refills_ms[slot] = buckets.refill_ms(slot, self.now_ms, charges)
-        return tokens
+    def take_tokens(self, concurrency_key: int, rate: Rate, count: int) -> None:
+        add_count(self._tokens.setdefault(_KEY | concurrency_key, {}), rate, count)
 
     def default_refill_ms(self, slot: int) -> int | None:
         """Returns `Buckets.refill_ms` for a tenant without a row."""

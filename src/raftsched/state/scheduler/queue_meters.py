@@ -77,23 +77,14 @@ class ReadyAges:
         self.count += count
 
     def remove(self, ready_ms: int, count: int) -> None:
-        """Removes `count` executions that became ready at `ready_ms`.
-
-        If none is counted in that second, the oldest are removed instead. That happens at level 1, which stores no such
-        time, so that the caller passes 0.
-        """
+        """Removes `count` of the executions that became ready in the second of `ready_ms`."""
+        second = ready_ms // 1000
         self.count -= count
-        if self._counts.get(ready_ms // 1000, 0) > count:
-            self._counts[ready_ms // 1000] -= count
+        self._counts[second] -= count
+        if self._counts[second]:
             return
-        while count:
-            second = ready_ms // 1000 if ready_ms // 1000 in self._counts else self._heap[0]
-            taken = min(count, self._counts[second])
-            count -= taken
-            self._counts[second] -= taken
-            if not self._counts[second]:
-                del self._counts[second]
-            while self._heap and self._heap[0] not in self._counts:
-                heappop(self._heap)
+        del self._counts[second]
+        while self._heap and self._heap[0] not in self._counts:
+            heappop(self._heap)
         if len(self._heap) > 2 * len(self._counts):
             self._heap = sorted(self._counts)

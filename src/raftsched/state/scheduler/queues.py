@@ -24,13 +24,12 @@ _OUTCOMES = (Flow.SUCCEEDED, Flow.FAILED)
 
 
 class EntryClock(Protocol):
-    """The clock, level and latest clock rewind as of the log entry that is being applied.
+    """The clock and the latest clock rewind as of the log entry that is being applied.
 
     The state machine provides them.
     """
 
     now_ms: int
-    level: int
     rewind: RewindRow
 
 
@@ -85,7 +84,7 @@ class Queues:
         self.latest_count: tuple[range, Mapping[str, Backlog]] = range(0), {}
         self.total_rates = Rates()
         # The successes and failures in the entry that is being applied, by queue and Flow. At the end of the entry they
-        # are added to the stored statistics in the table `queue_history`. Empty below level 3.
+        # are added to the stored statistics in the table `queue_history`.
         self.outcomes: dict[str, list[int]] = {}
         self._ages: dict[str, ReadyAges] = {}
         # The queues that became non-empty since the last `take_filled`, as an ordered set.
@@ -148,15 +147,6 @@ class Queues:
         if self.pauses.pop(name, None) is not None:
             self._writer.delete(self._writer.tables.queue_pauses, name.encode())
 
-    def stamp(self) -> bytes:
-        """Returns the packed time to store in a new range of ready executions. Level 1 stores none, and gets b""."""
-        return keys.pack_id(self.clock.now_ms)
-
-    def became_ready(self, queue: int, count: int) -> None:
-        """Counts executions that become ready now, in the ages and in the rates."""
-        self.add_ready(queue, self.clock.now_ms, count)
-        self.count(Flow.READY, queue, count)
-
     def add_ready(self, queue: int, ready_ms: int, count: int) -> None:
         """Counts executions that have been ready since `ready_ms`, without changing the rates."""
         name = self._catalog.queue_name(queue)
@@ -168,9 +158,6 @@ class Queues:
         ages.add(ready_ms, count)
         self.ready_since_ms[name] = ages.oldest_ms
         self.total_ready += count
-
-    def remove_ready(self, queue: int, ready_ms: int, count: int) -> None:
-        self.remove_ready_by_age(queue, {ready_ms: count})
 
     def remove_ready_by_age(self, queue: int, counts: Mapping[int, int]) -> None:
         """Counts executions that leave a queue, given as numbers by the time at which they became ready."""

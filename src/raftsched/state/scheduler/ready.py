@@ -70,9 +70,7 @@ class ReadyQueue:
         self.cursors = cursors
         self.accounts = accounts
         self.suspicion = suspicion
-        # ApplyContext sets the class of its level.
-        self.selector = Selector
-        # ApplyContext also sets this. It returns the status of each execution, or 0 if that does not exist.
+        # ApplyContext sets this. It returns the status of each execution, or 0 if that does not exist.
         self.statuses: Callable[[Ints], Ints]
         # And this. Given profiles and the time at which a breaker opened, it returns whose failures cost no attempt.
         self.are_spared: Callable[[Ints, int], Mask]
@@ -201,9 +199,9 @@ class ReadyQueue:
         for runs in lanes.divide(records, blocks) if len(records) else ():
             priorities = self._queues.setdefault(runs.queue, {})
             if (ready := priorities.get(runs.rank)) is None:
-                ready = priorities[runs.rank] = self._new_priority(runs.queue)
+                ready = priorities[runs.rank] = TenantQueues(runs.queue, self._new_group, self._full)
             ready.add(runs)
-            if limits.tenant_buckets.empty or limits.key_buckets.empty:
+            if limits.tenant_buckets.empty:
                 self._throttle_empty(ready, runs)
 
     def _leave_lanes(self, records: Records) -> Iterator[tuple[int, int, bytes]]:
@@ -221,7 +219,7 @@ class ReadyQueue:
         newest = {} if popped is None else dict(sorted(popped[["concurrency_key", "execution"]].tolist()))
         # The older executions of a borrower's key may wait for the very limit that only the borrower can free.
         overtakes, circuits = bool(self.suspicion & BORROWS), self._stats.limits.circuits
-        open_over = cache(circuits.open_over) if circuits.open and circuits.frees_keys else None
+        open_over = cache(circuits.open_over) if circuits.open else None
         before, after = self.key_queues.admit(capacity, newest, open_over, overtakes=overtakes)
         present = before if popped is None else key_queues.except_for(before, popped["execution"])
         if len(entering := key_queues.except_for(after, present["execution"])):
@@ -240,27 +238,22 @@ class ReadyQueue:
             return 0
         return min(limits.key_capacity(key, limit), rate_of(rate).burst)
 
-    def _new_priority(self, queue: int) -> TenantQueues:
-        return TenantQueues(queue, self._new_group, self._full)
-
     def _throttle_empty(self, ready: TenantQueues, runs: Runs) -> None:
         """Throttles the tenants of new executions if their buckets are empty, so that no lease has to."""
         limits = self._stats.limits
-        for tenant in set(runs.tenants) if limits.tenant_buckets.empty else ():
+        for tenant in set(runs.tenants):
             refill_ms = limits.tenant_buckets.empty.get(slot := tenant_slot(tenant))
             if refill_ms and slot not in limits.slots and not ready.tenants[tenant].is_throttled:
                 ready.throttle_tenant(ready.tenants[tenant])
                 self._default_throttles.wait(ready.queue, slot, refill_ms, (ready.unthrottle_tenant, tenant))
 
     def _new_group(self, group: int) -> LaneGroup:
-        handler, namespace, concurrency_limit, rate = lanes.unpack_group(group)
+        handler, namespace, _, _ = lanes.unpack_group(group)
         names = self._catalog.handler_name(handler), self._catalog.namespace_named((keys.NAMESPACE, namespace))
         return LaneGroup(
             group << KEY_BITS,
             *names,
             handler_slot(handler),
-            concurrency_limit,
-            rate_of(rate) if rate else None,
             lanes.is_large(group),
             handler_id=handler,
             namespace_id=namespace,
@@ -303,11 +296,11 @@ class ReadyQueue:
 
     # --- leasing ---
 
-    def select(self, queues: Sequence[int], limit: int, handlers: HandlerSet, taker: Taker, /) -> Selection:
+    def select(self, queues: Sequence[int], limit: int, handlers: HandlerSet, taker: Taker) -> Selection:
         """Chooses up to `limit` executions that these handlers can run."""
         self.flush()
         selection = Selection(Allowance(self._limits(), self._stats.clock.now_ms))
-        self.selector(self, selection, queues, handlers, taker).take(limit)
+        Selector(self, selection, queues, handlers, taker).take(limit)
         return selection
 
     @property

@@ -1,6 +1,6 @@
 """Chooses the executions of one lease, and takes them out of their lanes. The package's docstring has the steps."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from functools import partial
 
 import numpy as np
@@ -20,7 +20,7 @@ from raftsched.state.scheduler.shares import ledgers
 from raftsched.state.scheduler.shares.rule import WHOLE
 from raftsched.state.scheduler.shares.tiers import Division
 from raftsched.state.scheduler.source import Source
-from raftsched.state.scheduler.tenant_queues import LaneGroup, TenantQueue, TenantQueues
+from raftsched.state.scheduler.tenant_queues import LaneGroup
 from raftsched.store import arrays
 from raftsched.store.arrays import Ints, Mask, Records
 from raftsched.store.id_columns import picked
@@ -66,7 +66,7 @@ class Selector:
         for paths, counts in self._held:
             self._accounts.hold(paths, -counts)
         if selection.parts and (self._allowance.circuits.open or self._taker.ejection):
-            self._choose_probes()
+            Probes(self._source, selection, self._queues, self._handlers, self._taker).choose()
         if self._readmitted:
             self._source.key_queues.review(self._readmitted)
         if self._reservations and self._reservations.slots:
@@ -75,17 +75,6 @@ class Selector:
             turns = {queue: turn for turn, queue in enumerate(self._queues)}
             order = sorted(selection.parts, key=lambda place: (turns[place[0]], place[1]))
             selection.parts = {place: selection.parts[place] for place in order}
-
-    def _choose_probes(self) -> None:
-        Probes(self._source, self._selection, self._queues, self._handlers, self._taker).choose()
-
-    def _candidates(self, windows: list[Window]) -> Candidates:
-        return Candidates(windows, self._allowance)
-
-    def _pop_each(
-        self, ready: TenantQueues, queues: Sequence[TenantQueue], lanes: Iterable[int], counts: list[int]
-    ) -> list[Entries]:
-        return ready.pop_each(queues, lanes, counts)
 
     def _windows(self) -> list[Window]:
         """Returns a window with one tenant for each priority that can give an execution."""
@@ -129,7 +118,7 @@ class Selector:
         else:
             granted = np.minimum(supply, wanted)
         cursors = self._extend(windows, granted)
-        found = self._candidates(windows)
+        found = Candidates(windows, allowance)
         limits = LimitedLanes(found, allowance, self._accounts, self._reservations)
         won = np.minimum(limits.supply, wanted)
         if slots:
@@ -182,7 +171,7 @@ class Selector:
             own, ready = served[start:stop], found.windows[found.window_at[served[start]]].ready
             lanes = picked(found.lane_ids, found.id_at[own].tolist())
             queues = picked(found.tenants, found.tenant_at[own].tolist())
-            popped += self._pop_each(ready, queues, lanes, counts[own].tolist())
+            popped += ready.pop_each(queues, lanes, counts[own].tolist())
         entries, owners = np.frombuffer(b"".join(popped), ENTRY), served.repeat(counts[served])
         if self._source.key_queues:
             return self._fit_keys(found, entries, owners, limits)

@@ -15,7 +15,6 @@ from raftsched.state.scheduler.queues import Queues
 from raftsched.state.scheduler.ready import ReadyQueue
 from raftsched.store import keys, rows
 from raftsched.store.executions.writing import Executions
-from raftsched.store.queues import lane_keys
 from raftsched.store.writer import Writer
 
 # A suspect that must run alone goes only to a session that was renewed within this time. If the worker were already
@@ -51,8 +50,6 @@ class Suspects:
         self._ready: dict[int, ReadyQueue] = {}
         # By session and suspicion: the number of leased suspects. Holds no zeros and no empty dicts.
         self._leased: dict[int, dict[int, int]] = {}
-        for key, _ in writer.cursor(writer.tables.suspects):
-            self.ready(key[lane_keys.SUSPECT_SUSPICION])
         for key, value in writer.cursor(writer.tables.leases):
             column = rows.LeaseRow.unpack(value).executions
             (first_row,) = executions.get_all([column[: keys.ID_BYTES]])
@@ -67,10 +64,6 @@ class Suspects:
         """Drops the ready queues that are empty. Call it only between entries."""
         if self._ready:
             self._ready = {suspicion: ready for suspicion, ready in self._ready.items() if any(ready.by_queue.values())}
-
-    def clear(self) -> None:
-        """Drops all ready queues, so that they can be loaded again."""
-        self._ready = {}
 
     def ready(self, suspicion: int) -> ReadyQueue:
         """Returns the ready queue of one suspicion, which is created if necessary."""

@@ -8,14 +8,12 @@ less, grants the same leases.
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from itertools import repeat
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.sums import add_count
 from raftsched.state.scheduler import lanes
 from raftsched.state.scheduler.acyclic import untrack
-from raftsched.state.scheduler.buckets import Rate
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, SHORT_BYTES, Entries, Runs
 from raftsched.state.scheduler.ring import Ring
 
@@ -31,20 +29,15 @@ MOST_TRACKED = 1_024
 class LaneGroup:
     """The lanes of all tenants with one handler and namespace. A worker can run all of them, or none."""
 
-    # The id of its lane without a concurrency key. All tenants share this one object, which saves cache misses.
-    keyless_lane: int
+    # The id of its lanes. All tenants share this one object, which saves cache misses.
+    lane_id: int
     handler: str
     namespace: str
     handler_slot: int
-    # The terms of the lanes' concurrency keys. Only the lanes of levels 4 and 5 have keys.
-    concurrency_limit: int
-    rate: Rate | None
     is_large: bool = False
     # The number of executions, and how many of them are in a throttled lane or tenant queue.
     count: int = 0
     throttled_count: int = 0
-    # At levels 4 and 5: the number of its lane ids in `KeyedTenantQueues.eased_lanes`.
-    eased_count: int = 0
     # Together these hold every unthrottled tenant with an open lane of this lane group, and possibly other tenants.
     # Adding to a set is cheaper, so a tenant goes into `unsorted_tenants` while that has fewer than MOST_ON_DEMAND
     # members. `TenantQueues.next_tenant_with` moves them into the sorted `tenants` when it needs their order.
@@ -103,8 +96,6 @@ class TenantQueues:
     The core thread changes it. Other threads may read tenants, lane groups and lanes, but iterate only over copies.
     """
 
-    _tenant_type = TenantQueue
-
     def __init__(self, queue: int, new_group: Callable[[int], LaneGroup], full: set[tuple[TenantQueue, int]]) -> None:
         self.queue = queue
         self._new_group = new_group
@@ -156,15 +147,15 @@ class TenantQueues:
     # --- executions ---
 
     def add(self, runs: Runs) -> None:
+        """Adds executions whose records have no concurrency key."""
         group = self.groups.get(runs.group) or self._add_group(runs.group)
         group.count += runs.size
-        lane_ids = runs.lane_ids() if any(runs.keys) else repeat(group.keyless_lane)
+        lane = group.lane_id
         queues, new, long_bytes = self.tenants, [], min(SHORT_BYTES, lanes.FULL * ENTRY_BYTES)
-        tenant_type = self._tenant_type
         entries: Entries
-        for tenant, lane, more in zip(runs.tenants, lane_ids, runs.entries, strict=False):
+        for tenant, more in zip(runs.tenants, runs.entries, strict=True):
             if (queue := queues.get(tenant)) is None:
-                queue = queues[tenant] = tenant_type(tenant, {lane: (entries := more)})
+                queue = queues[tenant] = TenantQueue(tenant, {lane: (entries := more)})
                 new.append(tenant)
             else:
                 if queue.throttled_lanes or queue.open_counts is not None:
@@ -207,7 +198,7 @@ class TenantQueues:
 
     def pop_each(self, queues: Sequence[TenantQueue], lane_ids: Iterable[int], counts: Iterable[int]) -> list[Entries]:
         """Removes and returns the oldest entries of open lanes of unthrottled tenants. No count exceeds its lane."""
-        popped, groups = [], {group.keyless_lane: group for group in self.groups.values()}
+        popped, groups = [], {group.lane_id: group for group in self.groups.values()}
         closed = set()
         for queue, lane, count in zip(queues, lane_ids, counts, strict=True):
             entries, group = queue.lanes.pop(lane), groups[lane]
@@ -269,7 +260,7 @@ class TenantQueues:
         self.throttled_groups.discard(group)
         self._foreign.clear()
 
-    def _open(self, queue: TenantQueue, group: LaneGroup, _lane: int, /) -> None:
+    def _open(self, queue: TenantQueue, group: LaneGroup) -> None:
         """Call it before a throttled lane opens, and `_close` after a lane has closed."""
         if not queue.open_size and not queue.is_throttled:
             self.open_tenants.add(queue.tenant)
@@ -330,7 +321,7 @@ class TenantQueues:
 
     def unthrottle_lane(self, queue: TenantQueue, lane: int) -> None:
         group, count = self.groups[lane >> KEY_BITS], len(queue.lanes[lane]) // ENTRY_BYTES
-        self._open(queue, group, lane)
+        self._open(queue, group)
         self._count_open(queue, group, count)
         group.throttled_count -= count
         if queue.throttled_lanes and queue.throttled_lanes.size > 1:

@@ -10,8 +10,6 @@ Waiter = tuple[Callable[[int], None], int]
 class Throttles:
     """Queues are given by id, and limits by slot (limits.py). Nothing here is stored, or changes what a lease gets.
 
-    Lanes that wait for a concurrency key are indexed by `ByKey` (tenant_queues.py) instead.
-
     Invariant: `_waiters` and `_until_ms` have the same pairs of slot and queue. No other field has a queue that
     `_until_ms` lacks.
     """

@@ -1,4 +1,4 @@
-"""Tracks the delivery health of each alert channel (a destination for notifications). From level 3 on.
+"""Tracks the delivery health of each alert channel (a destination for notifications).
 
 A channel is FAILING while its last attempt has failed, THROTTLED while its receiver asks it to wait (Retry-After), and
 STOPPED once the receiver has rejected it permanently. A throttled or stopped channel delays all of its messages, not

@@ -6,6 +6,7 @@ per Change, so events that no rule matches cost only a few lookups. A later comm
 deleted the job, the execution or the profile that a Change refers to, so this module tolerates missing rows.
 """
 
+from enum import Enum, auto
 from itertools import takewhile
 from typing import cast
 
@@ -85,13 +86,21 @@ def _execution(batch: ExecutionBatch, offset: int) -> rows.ExecutionRow:
     return rows.ExecutionRow.unpack(batch.row(offset))
 
 
+class _Response(Enum):
+    """What an event of a job means for a rule that watches the job."""
+
+    IGNORE = auto()
+    # The job has no open alert. It gets one if the event breaches the rule.
+    OPEN = auto()
+    # The open alert is about a minor failure. A breach that is not minor notifies its channels again.
+    ESCALATE = auto()
+    # A crontab line with an open alert has failed again (repeats.py), or has skipped another tick (slow_lines.py).
+    NOTE_FAILURE = auto()
+    NOTE_SKIP = auto()
+
+
 def _raise_breaches(context: ApplyContext, change: Change, groups: list[RuleGroup]) -> None:
-    book, now_ms = context.alerts, context.now_ms
-    if change.type == _LEASED and now_ms - change.fired_or_due_ms() <= min(one.least_threshold_ms for one in groups):
-        return
-    may_repeat = change.source.handler == SHELL_HANDLER
-    # A muted rule opens no further alerts, but it still repeats those that are open.
-    if not may_repeat and all(book.is_muted(rule, now_ms) for group in groups for rule in group):
+    if not _may_matter(context, change, groups):
         return
     batch, packed_jobs = _executions_and_jobs(change)
     job_rows = dict(job_table.get_many(context.writer, packed_jobs))
@@ -100,25 +109,52 @@ def _raise_breaches(context: ApplyContext, change: Change, groups: list[RuleGrou
         if job_row is None:
             continue
         for rule in rules_of_job(groups, job, job_row):
-            earlier = rule.open.get(job)
-            if earlier and may_repeat:
-                if batch is not None and earlier.kind in alerts.FAILURE_KINDS and _is_line(job_row):
-                    _note_failure(context, earlier, job_row, batch.ids.item(offset), _execution(batch, offset).error)
-                elif _is_about_slow_line(context, earlier, job_row) and _skip_breach(rule, change):
-                    slow_lines.note_skip(context, earlier)
-                continue
-            if not _is_minor(context, job, job_row, earlier.error) if earlier else book.is_muted(rule, now_ms):
-                continue
-            facts = _skip_breach(rule, change) if batch is None else _breach(context, rule, job_row, batch, offset)
-            if facts is None:
-                continue
-            is_minor = _is_minor(context, job, job_row, facts.error)
-            if earlier and not is_minor:
-                lifecycle.escalate(context, earlier, facts.execution_id, facts.error)
-            else:
-                is_silent = is_minor or _is_silent(context, job, job_row, facts.error)
-                most_open = alerts.OPEN_FOR_MINOR if is_minor else alerts.OPEN_FOR_SILENT if is_silent else None
-                lifecycle.raise_breach(context, rule, job, job_row, facts, most_open=most_open)
+            match _response_to(context, change, rule, job, job_row):
+                case _Response.OPEN:
+                    if facts := _breach(context, rule, job_row, change, batch, offset):
+                        most_open = _most_open(context, job, job_row, facts.error)
+                        lifecycle.raise_breach(context, rule, job, job_row, facts, most_open=most_open)
+                case _Response.ESCALATE:
+                    facts = _breach(context, rule, job_row, change, batch, offset)
+                    if facts and not _is_minor(context, job, job_row, facts.error):
+                        lifecycle.escalate(context, rule.open[job], facts.execution_id, facts.error)
+                case _Response.NOTE_FAILURE:
+                    assert batch is not None
+                    error = _execution(batch, offset).error
+                    _note_failure(context, rule.open[job], job_row, batch.ids.item(offset), error)
+                case _Response.NOTE_SKIP:
+                    slow_lines.note_skip(context, rule.open[job])
+
+
+def _may_matter(context: ApplyContext, change: Change, groups: list[RuleGroup]) -> bool:
+    """Whether any event of the change may raise or repeat an alert. Reads no job."""
+    now_ms = context.now_ms
+    if change.type == _LEASED and now_ms - change.fired_or_due_ms() <= min(one.least_threshold_ms for one in groups):
+        return False
+    # A muted rule opens no further alerts, but it still repeats the open alerts of crontab lines.
+    may_repeat = change.source.handler == SHELL_HANDLER
+    return may_repeat or not all(context.alerts.is_muted(rule, now_ms) for group in groups for rule in group)
+
+
+def _response_to(context: ApplyContext, change: Change, rule: Rule, job: int, job_row: bytes) -> _Response:
+    if (alert := rule.open.get(job)) is None:
+        return _Response.IGNORE if context.alerts.is_muted(rule, context.now_ms) else _Response.OPEN
+    if change.source.handler != SHELL_HANDLER:
+        # Only a job that is also a crontab line, as after a change of its handler, can have a minor failure.
+        return _Response.ESCALATE if _is_minor(context, job, job_row, alert.error) else _Response.IGNORE
+    is_about_executions = not change.packed_jobs
+    if is_about_executions and alert.kind in alerts.FAILURE_KINDS and _is_line(job_row):
+        return _Response.NOTE_FAILURE
+    if _is_about_slow_line(alert, job_row) and change.skip_reason in rule.message.skip_reasons:
+        return _Response.NOTE_SKIP
+    return _Response.IGNORE
+
+
+def _most_open(context: ApplyContext, job: int, job_row: bytes, error: str) -> int | None:
+    """Returns the lower limit on a rule's open alerts that applies if this failure may be harmless."""
+    if _is_minor(context, job, job_row, error):
+        return alerts.OPEN_FOR_MINOR
+    return alerts.OPEN_FOR_SILENT if _is_silent(context, job, job_row, error) else None
 
 
 def _note_failure(context: ApplyContext, alert: Alert, job_row: bytes, execution: int, error: str) -> None:
@@ -140,7 +176,7 @@ def _is_line(job_row: bytes) -> bool:
     return CRONTAB_SOURCE_LABEL in rows.JobRow.unpack(job_row).labels
 
 
-def _is_about_slow_line(context: ApplyContext, alert: Alert, job_row: bytes) -> bool:
+def _is_about_slow_line(alert: Alert, job_row: bytes) -> bool:
     is_overlap = alert.skip_reason == execution_pb2.SKIP_REASON_OVERLAP and alert.handler == SHELL_HANDLER
     return is_overlap and _is_line(job_row)
 
@@ -159,13 +195,13 @@ def _is_silent(context: ApplyContext, job: int, job_row: bytes, error: str) -> b
     return failure_groups.is_silent_exit(command_of_job(context.writer, job), error)
 
 
-def _skip_breach(rule: Rule, change: Change) -> Alert | None:
-    reason = cast("execution_pb2.SkipReason", change.skip_reason)
-    return Alert(skip_reason=reason) if reason in rule.message.skip_reasons else None
-
-
-def _breach(context: ApplyContext, rule: Rule, job_row: bytes, batch: ExecutionBatch, offset: int) -> Alert | None:
-    """Returns the details for an alert if the execution's new state breaches the rule, or else None."""
+def _breach(
+    context: ApplyContext, rule: Rule, job_row: bytes, change: Change, batch: ExecutionBatch | None, offset: int
+) -> Alert | None:
+    """Returns the details for an alert if a skipped tick, or an execution's new state, breaches the rule."""
+    if batch is None:
+        reason = cast("execution_pb2.SkipReason", change.skip_reason)
+        return Alert(skip_reason=reason) if reason in rule.message.skip_reasons else None
     execution = _execution(batch, offset)
     facts = Alert(execution_id=batch.ids.item(offset), error=execution.error[: alerts.ERROR_MAX_LENGTH])
     if rule.message.kind == ALERT_KIND_STARTS_LATE:
@@ -220,7 +256,7 @@ def _resolve_if_cleared(
             lifecycle.resolve(context, alert, ALERT_END_UNWATCHED)
     elif not _may_have_cleared(context, rule, alert, job_row, change, batch, offset):
         return
-    elif change.type == _LEASED and _is_about_slow_line(context, alert, job_row):
+    elif change.type == _LEASED and _is_about_slow_line(alert, job_row):
         slow_lines.note_start(context, alert)
     elif alert.kind in alerts.FAILURE_KINDS:
         _resolve_failures(context, alert, job_row, _execution(batch, offset))
@@ -267,7 +303,7 @@ def _may_have_cleared(
 
 
 def _find_unresolved_failure(reads: Reads, alert: Alert, job_row: bytes) -> tuple[int, rows.ExecutionRow] | None:
-    """Returns the id and row of a failed execution that keeps the alert open, or None. From level 3 on.
+    """Returns the id and row of a failed execution that keeps the alert open, or None.
 
     That is a dead letter that has not been replayed or, for a repeated-failures alert, also an execution that is being
     retried. The job's history is scanned backwards from its newest execution. That scan is bounded and may not reach

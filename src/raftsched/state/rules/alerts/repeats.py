@@ -3,7 +3,7 @@
 One rule covers the failure alerts of imported crontab lines, and the alerts about standard error. A line of a run's
 text is *new* if the previous bad run's text lacked it, and the alert has not sent it within 24 hours. A new line
 repeats the alert at once, within an allowance for any 24 hours. Lines that sound like an error have a larger allowance
-of their own. Any other bad run repeats the alert once REMINDER_MS have passed since its last message. From level 8 on.
+of their own. Any other bad run repeats the alert once REMINDER_MS have passed since its last message.
 
 An alert's `since_time` is the time of its latest repeat. The row alert_rows.ALLOWANCE has what the alert has sent.
 It exists from the alert's second bad run until the alert is resolved.

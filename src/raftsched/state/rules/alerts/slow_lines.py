@@ -1,4 +1,4 @@
-"""Keeps a crontab line's alert about overlaps open for as long as the line keeps skipping ticks. From level 8 on.
+"""Keeps a crontab line's alert about overlaps open for as long as the line keeps skipping ticks.
 
 Other alerts about skips end when the job's next run starts. For a line that is merely slow, that would send two
 messages for each run. Since the open alert could hide a run that hangs, a skip repeats it by the rule of

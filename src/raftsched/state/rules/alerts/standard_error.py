@@ -7,7 +7,6 @@ Invariant: a job has at most one such alert, and that names the latest execution
 """
 
 from raftsched.model import alerts
-from raftsched.model.error_patterns import TROUBLE, without_values
 from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.alerts import lifecycle, repeats
@@ -41,21 +40,6 @@ def note_warning(context: ApplyContext, execution_row: bytes, note: worker_pb2.N
         lifecycle.name_job(context, alert, keys.unpack_id(packed_job), job_row)
         alert.error = note.warning[: alerts.ERROR_MAX_LENGTH]
         lifecycle.raise_alarm(context, alert)
-
-
-def _update_at_level_7(context: ApplyContext, alert: alert_pb2.Alert, note: worker_pb2.Note) -> None:
-    """Notifies again of a new line that sounds like an error.
-
-    Any other new line may be an error in another language, or just varying chatter. So it notifies only once, which
-    `since_time` records.
-    """
-    known = {*map(without_values, alert.error.split("\n"))}
-    new = [line for line in note.warning[: alerts.ERROR_MAX_LENGTH].split("\n") if without_values(line) not in known]
-    if any(map(TROUBLE.search, new)) or (new and not alert.HasField("since_time")):
-        alert.since_time.CopyFrom(alerts.to_timestamp(context.now_ms))
-        lifecycle.escalate(context, alert, note.execution_id, note.warning)
-    else:
-        lifecycle.set_execution(context, alert, note.execution_id, note.warning)
 
 
 def resolve_cleared(context: ApplyContext) -> None:

@@ -1,4 +1,4 @@
-"""Executions that spawn child jobs, and wait for them or for a signal. From level 4 on.
+"""Executions that spawn child jobs, and wait for them or for a signal.
 
 A *family* is the record of one parent execution: its spawns with their counts, and its current wait. A *spawn* is one
 list of children, which the handler names with a *key*, and the worker *uploads* in pages. The family says how far the

@@ -1,4 +1,4 @@
-"""Keeps an execution's journal: its handler's steps, spawns, waits, cancels and patches, in order. From level 5 on.
+"""Keeps an execution's journal: its handler's steps, spawns, waits, cancels and patches, in order.
 
 Workers compare each run with the journal (docs/journal-protocol.md). The cluster decides which outcomes are final:
 
@@ -17,8 +17,9 @@ Invariants:
 * Applying a command twice is like applying it once, also after later commands of its run.
 * A replay takes the journal over together with the family, or else neither (replaying.py).
 
-An execution from before level 5 starts with an empty journal. As its next run repeats its calls, each is looked up in
-the records of level 4, and appended.
+Earlier releases wrote executions without a journal, whose steps are dedup keys and whose timeouts are rows of their
+family. Such an execution starts with an empty journal. As its next run repeats its calls, each is looked up in those
+rows, and appended.
 """
 
 from raftsched.internal.v1.journal_pb2 import StoredJournal, StoredJournalEntry
@@ -94,10 +95,6 @@ class Run:
             self._context.executions.put(keys.pack_id(self.journal.execution), reset, same_state=True)
 
 
-def begin_level(context: ApplyContext) -> None:
-    journals.put_start(context.writer, journals.Start(context.token, context.state.executions))
-
-
 def journal_for(context: ApplyContext, execution: int, execution_row: bytes) -> StoredJournal:
     """Returns the execution's journal, or an empty one that is not stored yet."""
     if journal := journals.of_execution(context.writer, execution):
@@ -124,7 +121,7 @@ def go_past_failures(context: ApplyContext, journal: StoredJournal, token: int) 
     writer = context.writer
     for stored in journals.unhandled(writer, journal.id, token):
         entry = stored.entry
-        # A worker of 0.4.0 cannot say that it has merely ignored a failed child.
+        # A worker that leaves `strict` unset cannot say that it has merely ignored a failed child.
         if entry.outcome == JOURNAL_OUTCOME_RESULT_LOST or (entry.failed_spawns and not journal.HasField("strict")):
             continue
         entry.handled = True

@@ -1,4 +1,4 @@
-"""Makes a run count against its job's overlap policy for as long as its tree has orphans. From level 6 on.
+"""Makes a run count against its job's overlap policy for as long as its tree has orphans.
 
 An *orphan* is an unfinished child whose parent has ended: as a dead letter, or before the child's replay. Its family is
 listed under the tree's root (store/executions/orphan_rows.py) until no child is unfinished. That covers every
@@ -89,5 +89,5 @@ def _has_unfinished(context: ApplyContext, family: int) -> bool:
 def _has_waited_without_strictness(context: ApplyContext, journal: StoredJournal) -> bool:
     if journal.HasField("strict") or not journal.length:
         return not journal.strict
-    # The waits of a worker of 0.4.0 leave that field unset.
+    # The waits in rows that earlier releases wrote may have left that field unset.
     return journals.get(context.writer, journal.id, journal.length - 1).entry.type == JOURNAL_ENTRY_TYPE_WAIT

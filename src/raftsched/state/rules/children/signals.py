@@ -1,7 +1,7 @@
 """Stores signals: named values that an execution can wait for.
 
 A signal is sent to one run, whose replays see it too. The signals of a one-off's scheduled run belong to its job, so
-they can arrive before it fires. Each execution of a recurring job has its own, in its family. From level 6 on, so does
+they can arrive before it fires. Each execution of a recurring job has its own, in its family. So does
 each triggered run of a one-off. store/executions/signal_rows.py has the rows.
 
 A handler that is not strict may rely on one signal for all runs of a one-off. So the job keeps a copy of a triggered
@@ -72,7 +72,6 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
 
     if family:
         parents.keep(context, family)
-    receiver = None
     digest = execution_row and journals.payload_digest(writer, execution, execution_row)
     receiver = Receiver(is_triggered, digest or signal_rows.job_digest(writer, job))
     _put(context, key, value, receiver)
@@ -107,15 +106,14 @@ def _current_run(context: ApplyContext, job: int, job_row: bytes) -> tuple[int, 
     return runs[0]
 
 
-def _put(context: ApplyContext, key: bytes, value: bytes, receiver: Receiver | None) -> None:
+def _put(context: ApplyContext, key: bytes, value: bytes, receiver: Receiver) -> None:
     writer, table = context.writer, context.tables.families
     writer.put(table, key, value)
     writer.put(table, key + signal_rows.ARRIVAL, keys.pack_id(context.token))
-    if receiver:
-        writer.put(table, key + signal_rows.RECEIVER, receiver.pack())
+    writer.put(table, key + signal_rows.RECEIVER, receiver.pack())
 
 
-def refuse_repeat(context: ApplyContext, run: Run, wait: Wait) -> None:
+def refuse_repeat(run: Run, wait: Wait) -> None:
     """Raises InvalidField if the same wait has returned a signal before, so that a loop would never suspend.
 
     A wait with a timeout of zero only asks whether a signal has come, and may be repeated.

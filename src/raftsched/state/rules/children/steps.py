@@ -1,7 +1,7 @@
 """Records steps in the journal. A worker begins a step by claiming its dedup key, and ends it by completing that key.
 
 A run may call a name again after it has failed. Each such call has its own entry, with a higher `repeat`, and only the
-newest entry of a name ever changes. Workers of 0.4.0 send no `StepCall`, so their failed steps stay PENDING.
+newest entry of a name ever changes. A command may lack its `StepCall`. A failed step then stays PENDING.
 """
 
 from raftsched.internal.v1.command_pb2 import ClaimKey, CompleteKey
@@ -29,10 +29,11 @@ from raftsched.v1.execution_pb2 import RESULT_ENCODING_JSON
 SEPARATOR = "/step/"
 
 
-def claim(context: ApplyContext, command: ClaimKey, of_level_4: DedupRow | None) -> KeyClaimed | None:
+def claim(context: ApplyContext, command: ClaimKey, unjournaled: DedupRow | None) -> KeyClaimed | None:
     """Begins a step under a valid lease, or returns its result. Returns None if the key is no step of a journal.
 
-    Raises JobStateForbids or InvalidField.
+    `unjournaled` is the key's own row, in which earlier releases kept a step's result. Raises JobStateForbids or
+    InvalidField.
     """
     if not command.keep_while_unfinished or not (found := _step_of(context, command, command.execution)):
         return None
@@ -49,11 +50,11 @@ def claim(context: ApplyContext, command: ClaimKey, of_level_4: DedupRow | None)
     )
     if (
         not stored
-        and of_level_4
-        and of_level_4.completed
+        and unjournaled
+        and unjournaled.completed
         and journals.predates_journals(context.writer, run.journal.id)
     ):
-        entry.value, entry.encoding = of_level_4.result, RESULT_ENCODING_JSON
+        entry.value, entry.encoding = unjournaled.result, RESULT_ENCODING_JSON
         run.record(entry)
         stored = run.find(identity)
     if stored and stored.entry.outcome in (JOURNAL_OUTCOME_DONE, JOURNAL_OUTCOME_RESULT_LOST):
@@ -120,14 +121,14 @@ def complete(context: ApplyContext, command: CompleteKey) -> bool:
         entry.error.CopyFrom(call.error)
     else:
         entry.outcome, entry.value, entry.encoding = JOURNAL_OUTCOME_DONE, command.result, RESULT_ENCODING_JSON
-        # A worker of 0.4.0 would not report a run that has left its journal; see `reset_attempts`.
+        # A worker that sends no `StepCall` would not report a run that has left its journal; see `reset_attempts`.
         if command.HasField("step"):
             run.reset_attempts()
     run.replace(stored)
     return True
 
 
-def refuse_step_call(context: ApplyContext, command: ClaimKey | CompleteKey) -> None:
+def refuse_step_call(command: ClaimKey | CompleteKey) -> None:
     """Raises InvalidField if the command has a `step`. Call it for a key that is no step of a journal."""
     if command.HasField("step"):
         raise InvalidField(

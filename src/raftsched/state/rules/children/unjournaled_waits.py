@@ -1,4 +1,8 @@
-"""Applies CheckWait under a lease from level 4, which has no journal. Only a timeout is stored as an outcome."""
+"""Applies CheckWait under a lease without a journal, and passes any other on to wait_entries.py.
+
+Only earlier releases granted such leases, but one lasts for as long as its session. Only a timeout is then stored as an
+outcome.
+"""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits

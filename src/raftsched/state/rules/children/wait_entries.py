@@ -52,7 +52,7 @@ def apply_check_wait(context: ApplyContext, command: command_pb2.CheckWait) -> W
     if stored is None:
         run.check_room()
         if command.strict:
-            signals.refuse_repeat(context, run, wait)
+            signals.refuse_repeat(run, wait)
     elif stored.entry.outcome == JOURNAL_OUTCOME_DONE or stored.entry.handled:
         return _result(stored.entry)
 
@@ -79,8 +79,9 @@ def _note_strictness(context: ApplyContext, run: Run, command: command_pb2.Check
 
 
 def _append(context: ApplyContext, run: Run, family: Family, wait: Wait) -> StoredJournalEntry:
-    timeout_of_level_4 = families.own_key(family.id, families.TIMED_OUT) + wait.identity
-    has_timed_out = context.writer.delete(context.tables.families, timeout_of_level_4)
+    # Only unjournaled_waits.py writes this row.
+    unjournaled_timeout = families.own_key(family.id, families.TIMED_OUT) + wait.identity
+    has_timed_out = context.writer.delete(context.tables.families, unjournaled_timeout)
     entry = JournalEntry(
         type=JOURNAL_ENTRY_TYPE_WAIT,
         outcome=JOURNAL_OUTCOME_TIMED_OUT if has_timed_out else JOURNAL_OUTCOME_PENDING,

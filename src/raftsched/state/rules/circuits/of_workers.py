@@ -121,7 +121,7 @@ def remove(context: ApplyContext, places: Sequence[tuple[int, HandlerPool]]) -> 
 
 
 def begin_level(context: ApplyContext) -> None:
-    """Removes the circuits that earlier levels have kept for ended sessions."""
+    """Removes the circuits of ended sessions, which remain until the rise to LIVING_CIRCUITS."""
     by_session = context.worker_circuits.all.by_session
     remove(context, [(ended, pool) for ended in by_session.keys() - context.sessions for pool in by_session[ended]])
 

@@ -280,7 +280,7 @@ def close(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int
     for work, packed_job, key in zip(batch, packed_jobs, instance_keys, strict=True):
         if work.instance and key in found and states.get(packed_job) == rows.JOB_BLOCKED and len(gone) < MAX_EDGES:
             wait, counts = Wait.unpack(found[packed_job]), Instance.unpack(found[key])
-            is_unusual = wait.once or counts.place or (counts.skipped)
+            is_unusual = wait.once or counts.place or counts.skipped
             if counts.execution == work.execution and counts.ended == wait.total and not is_unusual:
                 gone += [key, *[key + upstream for upstream in id_columns.split_ids(wait.upstreams)]]
                 closed.append(packed_job)

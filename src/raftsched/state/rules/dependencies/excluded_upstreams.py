@@ -1,4 +1,4 @@
-"""Finds the upstreams that will not run for a tick, so that an instance does not wait for them. From level 3 on.
+"""Finds the upstreams that will not run for a tick, so that an instance does not wait for them.
 
 An instance is a dependent job's occurrence for one tick. A job with its own schedule is *excluded* from a tick if it
 has skipped that tick. A dependent job is excluded if it has no instance for the tick, and all of its recurring
@@ -166,7 +166,7 @@ class ExclusionSearch:
             return False
         timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
         is_unknown = not timetable.is_interval and (
-            timetable.before(time_ms) is None or (timetable.is_among_omitted(time_ms))
+            timetable.before(time_ms) is None or timetable.is_among_omitted(time_ms)
         )
         return timetable.may_tick_at(time_ms) if is_unknown else timetable.first_from(first_ms, time_ms) == time_ms
 

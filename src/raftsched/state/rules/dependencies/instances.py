@@ -16,7 +16,6 @@ that they took, a measure of work by which `work_queue` bounds each log entry.
 from collections.abc import Sequence
 from dataclasses import replace
 
-from raftsched.model import levels
 from raftsched.model.dag import Rule, Verdict, evaluate_rule
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
@@ -42,7 +41,7 @@ from raftsched.v1 import event_pb2, execution_pb2
 
 # The approximate cost of starting an instance, in units. Counting one outcome costs one unit.
 _UNITS_TO_START = 5
-# From level 3 on, an event that affects many instances of a job is applied to this many at a time.
+# An event that affects many instances of a job is applied to this many at a time.
 INSTANCES_AT_ONCE = 200
 # Jobs in any other state are not started by their upstreams.
 _WAITS = (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
@@ -81,12 +80,12 @@ def notify(context: ApplyContext, downstream: bytes, work: Work, *, revived: boo
     value = writer.get(table, outcome_key)
     if value is not None:
         before = Outcome.unpack(value)
-        if not _supersedes(context, work, before):
+        if not _supersedes(work, before):
             return 1, 0
     elif work.ended == Ended.NONE:
         return 1, 0
     units = 1
-    if work.ended == Ended.SKIPPED and not (work.instance or work.execution) and _needs_held_failures(context, job):
+    if work.ended == Ended.SKIPPED and not (work.instance or work.execution) and _needs_held_failures(job):
         search = FailureSearch(context, keys.pack_id(work.job))
         units += search.units
         if search.is_ruled_out(instance):
@@ -121,9 +120,8 @@ def _next_times_ms(
     context: ApplyContext, job: DependentJob, after_ms: int, until_ms: int = keys.MAX_MS
 ) -> tuple[list[int], int]:
     """Returns the times of the next instances, and the time after which to resume (0 if these are the last)."""
-    limit = INSTANCES_AT_ONCE
-    found = kept_times_ms(context, job.packed_job, limit, after_ms, until_ms)
-    return found, found[-1] if len(found) == limit else 0
+    found = kept_times_ms(context, job.packed_job, INSTANCES_AT_ONCE, after_ms, until_ms)
+    return found, found[-1] if len(found) == INSTANCES_AT_ONCE else 0
 
 
 def _evaluate_next(context: ApplyContext, job: DependentJob, after_ms: int) -> Progress:
@@ -134,13 +132,12 @@ def _evaluate_next(context: ApplyContext, job: DependentJob, after_ms: int) -> P
     return len(found), seen_ms
 
 
-def _supersedes(context: ApplyContext, work: Work, before: Outcome) -> bool:
+def _supersedes(work: Work, before: Outcome) -> bool:
     """Whether the new outcome replaces the upstream's counted outcome.
 
     The newest execution wins, except that cancelling the upstream or its replay does not turn a failure into a skip.
     """
-    needed = levels.CANCELLED_REPLAYS_IGNORED if before.execution else levels.LASTING_FAILURES
-    if before.ended in (Ended.FAILED, Ended.MISSED) and work.ended == Ended.SKIPPED and context.level >= needed:
+    if before.ended in (Ended.FAILED, Ended.MISSED) and work.ended == Ended.SKIPPED:
         return False
     return not before.execution or work.execution > before.execution
 
@@ -214,7 +211,7 @@ def upstream_gone(context: ApplyContext, downstream: bytes, work: Work) -> Progr
     return units, 0
 
 
-def _needs_held_failures(context: ApplyContext, job: DependentJob) -> bool:
+def _needs_held_failures(job: DependentJob) -> bool:
     """Whether the job would start, or pass on a mere skip, if it did not count a failure that a pause holds back."""
     may_skip = job.wait.rule == Rule.ALL_SUCCESS and job.wait.recurring
     return may_skip or job.wait.rule == Rule.NONE_FAILED
@@ -227,7 +224,7 @@ def _count_held_failures(context: ApplyContext, job: DependentJob, work: Work) -
     job that is now gone too needs none: its own GONE item follows, and the origin's rows stay until then.
     """
     upstream = keys.pack_id(work.job)
-    if not _needs_held_failures(context, job):
+    if not _needs_held_failures(job):
         return 0, 0
     is_gone = _are_all_gone(job.wait) and job.job_row[rows.JOB_STATE] != rows.JOB_BLOCKED_PAUSED
     search = FailureSearch(context, upstream, origin=keys.pack_id(work.execution))
@@ -250,7 +247,6 @@ def _fail_if_no_upstream_recurs(context: ApplyContext, job: DependentJob, origin
     if _are_all_gone(job.wait) and job.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED:
         _set_job_state(context, job, rows.JOB_UPSTREAM_FAILED)
         if context.writer.get(context.tables.edges, keys.edges_of(job.packed_job)) is not None:
-            origin = origin
             context.graph.add(Work(WorkKind.GONE, keys.unpack_id(job.packed_job), execution=origin))
 
 

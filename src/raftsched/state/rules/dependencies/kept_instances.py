@@ -5,7 +5,7 @@ instances accumulate, for example while an upstream keeps failing. Beyond KEPT_I
 and recorded as skipped if they were still OPEN (waiting for upstreams). The job's Kept row has the count, and
 `passed_ms`, the scheduled time that the dropping has reached.
 
-From level 3 on, each instance has a Place:
+Each instance has a Place:
 
 * RECENT: it is newer than `passed_ms`, and counts towards the bound.
 * ASIDE: it was *set aside* instead of dropped, because it may still run. It does not count towards the bound.
@@ -24,7 +24,6 @@ from raftsched.state.rules.dependencies.instance_rows import (
     UPSTREAM,
     DependentJob,
     counts_of,
-    is_finished,
     kept_times_ms,
     listed_times_ms,
     load,
@@ -70,20 +69,19 @@ def begin(context: ApplyContext, job: DependentJob, instance_ms: int, opens_ms: 
             _skip_dropped(context, job, instance_ms, opens_ms)
             return None
     kept.count += 1
-    is_placed = True
-    if is_placed and (kept.count > KEPT_INSTANCES_MAX or instance_ms <= kept.passed_ms):
+    if kept.count > KEPT_INSTANCES_MAX or instance_ms <= kept.passed_ms:
         kept.passed_ms = _placed_until_ms(context, job.packed_job, kept)
     if kept.count > KEPT_INSTANCES_MAX:
         _drop_oldest(context, job, kept)
     _save_kept(context, job, kept)
-    return Place.LATE if is_placed and instance_ms <= kept.passed_ms else Place.RECENT
+    return Place.LATE if instance_ms <= kept.passed_ms else Place.RECENT
 
 
 def _placed_until_ms(context: ApplyContext, packed_job: bytes, kept: Kept) -> int:
     """Returns the scheduled time after which all instances are RECENT, which is normally `kept.passed_ms`.
 
-    Levels 1 and 2 advanced `passed_ms` but left every instance RECENT. If the oldest instance is RECENT, the result is
-    therefore 0.
+    In rows that earlier releases wrote, `passed_ms` may have advanced although every instance is RECENT. If the oldest
+    instance is RECENT, the result is therefore 0.
     """
     oldest = kept_times_ms(context, packed_job, 1) if kept.passed_ms else []
     found = context.writer.get_many(context.tables.waits, [packed_job + keys.pack_id(time_ms) for time_ms in oldest])
@@ -111,11 +109,6 @@ def _drop_oldest(context: ApplyContext, job: DependentJob, kept: Kept) -> None:
             save(context, job, time_ms, state)
         else:
             _drop(context, job, kept, time_ms, state)
-
-
-def _is_in_flight(context: ApplyContext, state: Instance) -> bool:
-    is_running = state.state == InstanceState.FIRED and not is_finished(context, state.execution)
-    return is_running or state.state == InstanceState.QUEUED
 
 
 def _drop(context: ApplyContext, job: DependentJob, kept: Kept, instance_ms: int, state: Instance) -> None:
@@ -268,7 +261,7 @@ def _save_kept(context: ApplyContext, job: DependentJob, kept: Kept) -> None:
 
 
 def _may_still_run(context: ApplyContext, job: DependentJob, instance_ms: int, state: Instance) -> bool:
-    """Whether an old instance must be kept because it may still run. From level 3 on.
+    """Whether an old instance must be kept because it may still run.
 
     It may run if it is queued or running, or has a dead letter. It may also run if upstream outcomes have made its
     rule unmet, now or earlier, and a direct upstream may still succeed for its tick, as by a replay. An instance that

@@ -32,7 +32,6 @@ from raftsched.store.records import tombstones
 from raftsched.v1 import execution_pb2
 
 _RULES = frozenset(map(int, Rule))
-_RULES_BEFORE_LEVEL_4 = _RULES - {Rule.ANY_FAILED}
 OUTCOMES: dict[int, Ended] = {
     ExecutionState.SUCCEEDED: Ended.SUCCEEDED,
     ExecutionState.DEAD_LETTER: Ended.FAILED,
@@ -85,11 +84,10 @@ def check(
     of_profile = [profile.dependency_rule for profile in profiles]
     if not any(of_profile) and not any(job.upstreams or job.upstream_positions for job in jobs):
         return None
-    known_rules = _RULES
     for number, job in enumerate(jobs):
         rule = of_profile[job.profile]
         if rule or job.upstreams or job.upstream_positions:
-            if rule not in known_rules or not (job.upstreams or job.upstream_positions) or job.schedule:
+            if rule not in _RULES or not (job.upstreams or job.upstream_positions) or job.schedule:
                 raise InvalidField(
                     "needs a valid rule and at least one upstream, and cannot be combined with a schedule",
                     field=f"jobs[{number}].dependencies",
@@ -245,12 +243,10 @@ def _outcome_after_cancel(context: ApplyContext, packed_job: bytes, job_row: byt
     execution = keys.unpack_id(execution_key := job_row[rows.JOB_LAST_EXECUTION])
     execution_row = context.executions.get(execution_key)
     if execution_row and execution_row[rows.EXECUTION_STATUS] == ExecutionState.CANCELLED:
-        is_replay = rows.cause_of(execution_row) == execution_pb2.EXECUTION_CAUSE_REPLAY
-        if is_replay:
+        if rows.cause_of(execution_row) == execution_pb2.EXECUTION_CAUSE_REPLAY:
             return Outcome(Ended.FAILED, execution)
         skip = context.writer.get(context.tables.skipped, packed_job + execution_row[rows.EXECUTION_SCHEDULED_FOR])
-        is_late = skip and rows.SkippedRow.unpack(skip).reason == execution_pb2.SKIP_REASON_START_DEADLINE
-        if is_late:
+        if skip and rows.SkippedRow.unpack(skip).reason == execution_pb2.SKIP_REASON_START_DEADLINE:
             return Outcome(Ended.MISSED, execution)
     return Outcome(outcome_of_cancelled(context, packed_job), execution)
 

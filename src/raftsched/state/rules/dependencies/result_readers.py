@@ -1,4 +1,4 @@
-"""Keeps retention from deleting a successful execution whose result a downstream job may still read. From level 3 on.
+"""Keeps retention from deleting a successful execution whose result a downstream job may still read.
 
 A handler can read the results of its upstreams. A result is therefore needed while the downstream's instance (its
 occurrence for the same tick) waits, runs, or can be revived by replaying a dead letter.
@@ -56,7 +56,7 @@ def has_open_replay(context: ApplyContext, packed_job: bytes, instance_ms: int) 
     """Whether a replay for this tick of the job is unfinished, or is a dead letter that can be replayed again.
 
     Checks every execution of the tick that the job's own schedule did not fire, so also those of triggers, backfills
-    and upstreams. Finds replays even after retention has deleted the original dead letter. Always false before level 3.
+    and upstreams. Finds replays even after retention has deleted the original dead letter.
     """
     indexed = with_prefix(context.writer, context.tables.extras, keys.extra_out_of_order(packed_job, instance_ms, b""))
     found = context.executions.get_many([key[-keys.ID_BYTES :] for key, _ in indexed])
@@ -73,7 +73,7 @@ class ResultReaders:
     def __init__(self, context: ApplyContext, limit: int) -> None:
         self._context = context
         self._downstreams_left, self._rows_left = max(1, limit), _MAX_ROWS
-        self._applies = context.graph.has_edges
+        self._has_edges = context.graph.has_edges
         self._needed: dict[bytes, bool] = {}
         self._open: dict[_Run, Obstacle | None] = {}
         # Whether the slice has reached `limit` before it checked all downstreams of an execution. The next slice must
@@ -84,7 +84,7 @@ class ResultReaders:
 
     def need(self, execution_key: bytes, execution_row: bytes) -> bool:
         """Whether a downstream may still read this execution's result. Also true if a bound stopped the search."""
-        if not self._applies or execution_row[rows.EXECUTION_STATUS] != _SUCCEEDED:
+        if not self._has_edges or execution_row[rows.EXECUTION_STATUS] != _SUCCEEDED:
             return False
         if execution_key not in self._needed:
             self.obstacle = _NOTIFYING

@@ -2,7 +2,7 @@
 
 A cancelled upstream counts as skipped. That can meet the dependency rule, such as `all_done`, of a downstream that is
 about to be ended too. Such a downstream is *suppressed*: only upstream successes start it, and it is not recorded as
-skipped or UPSTREAM_FAILED if its rule cannot be met. Suppression exists from level 3 on.
+skipped or UPSTREAM_FAILED if its rule cannot be met.
 
 * An apply suppresses the downstreams that it will replace or prune, before its first change. If the apply is
   interrupted, the next apply that lists such a job replaces it or ends its suppression.

@@ -32,8 +32,8 @@ def shards_to_fire(context: ApplyContext, asked: list[int]) -> list[int]:
 
     Such jobs start in the order in which they fire, so a faster node must not fire its shards ahead of others.
     """
-    keeps_order = 0 < len(asked) < keys.SHARDS
-    if keeps_order and (
+    is_partial = 0 < len(asked) < keys.SHARDS
+    if is_partial and (
         context.writer.get(context.tables.meta, META_FIFO) is not None
         or has_at_least(context.writer, context.tables.interned, bytes((keys.CONCURRENCY_KEY,)), 1)
     ):

@@ -1,4 +1,4 @@
-"""Decides whether a leased execution of a job with `at_most_once` may have begun. From level 6 on.
+"""Decides whether a leased execution of a job with `at_most_once` may have begun.
 
 A worker claims the start before it calls the handler, which makes the execution RUNNING (commands/dedup.py). Some
 workers make no claims, so each of their leases may have begun.

@@ -1,4 +1,4 @@
-"""Lets a ready parent *borrow* the place of a running descendant under a full concurrency limit. From level 5 on.
+"""Lets a ready parent *borrow* the place of a running descendant under a full concurrency limit.
 
 Otherwise hung children could fill their tenant's limit, and the parent could never run to cancel them. A
 concurrency key is never borrowed, because applications use it as a lock.

@@ -1,9 +1,9 @@
-"""Moves executions to their job's current handler and queue. From level 2 on.
+"""Moves executions to their job's current handler and queue.
 
 An execution keeps the profile (the interned job settings) that it fired with. Without this module, renaming a job's
 handler or queue would strand its waiting executions and its replays, since no worker would serve them.
 
-From level 8 on, the executions of a named schedule do not depend on which workers are connected. Those that wait move
+The executions of a named schedule do not depend on which workers are connected. Those that wait move
 when the schedule does (commands/named_schedules/rerouting.py). A leased one moves when it is next made ready.
 """
 
@@ -25,8 +25,8 @@ _WAITING = (ExecutionState.PENDING, ExecutionState.FAILED, ExecutionState.SNOOZE
 def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes, *, takes_payload: bool = False) -> Profile:
     """Returns the execution's profile with the job's current handler and queue, and all other settings unchanged.
 
-    `takes_payload` says that the execution will run with the job's current payload. From level 3 on it then gets the
-    job's content type too. From level 6 on, it starts at most once if the job now does.
+    `takes_payload` says that the execution will run with the job's current payload. It then gets the job's content
+    type too. In any case it starts at most once if the job now does.
     """
     profile_key = execution_row[rows.EXECUTION_PROFILE]
     own, present = context.catalog.profile(profile_key), context.catalog.profile(job_row[rows.JOB_PROFILE])

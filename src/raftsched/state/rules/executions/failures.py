@@ -1,6 +1,6 @@
 """Decides what follows a failed attempt, a snooze or a lost lease: another attempt, or a dead letter.
 
-These functions handle one execution at a time. From level 4 on, batch_failures.py applies failures instead of `fail`.
+These functions handle one execution at a time. batch_failures.py applies the failures of a whole batch.
 """
 
 from collections.abc import Sequence
@@ -71,35 +71,6 @@ def failed_already(execution_row: bytes) -> bool:
     if execution.status == _SNOOZED:
         return True
     return execution.status in _AFTER_FAILURE and 0 < execution.attempt <= execution.failures
-
-
-def fail(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
-    """Fails the current attempt of a leased or running execution. The caller has removed it from its lease block.
-
-    The execution waits for its backoff. It becomes a dead letter instead if the failure is permanent, the error class
-    is not retryable, no attempts remain, or the next attempt would exceed `max_elapsed`.
-    """
-    if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
-        end_as_cancelled(context, execution_key, execution_row, failure)
-        return
-    profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
-    context.queues.count(Flow.FAILED, profile.queue, 1)
-    failures = rows.number_at(execution_row, rows.EXECUTION_FAILURES) + 1
-    _record(context, execution_key, execution_row, outcome_of(failure.classes), failure)
-    first_began_ms = _first_began_ms(execution_row)
-    execution_row = rows.changed_execution(
-        execution_row, failures=failures, started_ms=failure.started_ms, ended_ms=failure.ended_ms
-    )
-    retry_ms = context.now_ms + delay_ms(profile, keys.unpack_id(execution_key), failures, failure)
-    was_last = is_last(profile, failures, failure)
-    is_late = not was_last and is_too_late(profile, first_began_ms, retry_ms)
-    if was_last or is_late:
-        error = too_late_error(profile, failure.error) if is_late else failure.error
-        _make_dead_letter(context, execution_key, execution_row, profile.namespace, first_began_ms, error)
-        return
-    schedule_retry(
-        context, execution_key, execution_row, FAIL[execution_row[_STATUS]], retry_ms, first_began_ms, failure.error
-    )
 
 
 def outcome_of(classes: Sequence[str]) -> int:
@@ -181,13 +152,6 @@ def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, fa
         # Only the owner of the job's shard would fire it. If that node has died, later jobs would overtake it.
         retries.leave_backoff(context, execution_key, context.executions.get(execution_key) or execution_row)
         retries.make_retries_ready(context, [keys.unpack_id(execution_key)])
-
-
-def may_end_by_timeout(context: ApplyContext, execution_row: bytes) -> bool:
-    """Whether a run timeout of the current attempt would rule out a retry."""
-    profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
-    failures = rows.number_at(execution_row, rows.EXECUTION_FAILURES) + 1
-    return is_last(profile, failures, Failure(0, 0, "", classes=(RUN_TIMEOUT_CLASS,)))
 
 
 def lose(
@@ -279,7 +243,7 @@ def without_late(
 
 
 def _was_interrupted(context: ApplyContext, execution_key: bytes) -> bool:
-    """Whether a stopping worker released the latest attempt. Always false below level 4.
+    """Whether a stopping worker released the latest attempt.
 
     `max_elapsed` limits when an attempt starts. This attempt started in time, and the next lease only continues it.
     """

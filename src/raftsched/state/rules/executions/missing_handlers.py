@@ -1,7 +1,7 @@
-"""Learns which handlers a worker lacks, if the worker did not declare its handlers. From level 2 on.
+"""Learns which handlers a worker lacks, if the worker did not declare its handlers.
 
-Workers of release 0.1.0 declare none, so they are offered every job of their queue. When such a worker reports a
-missing handler, its session is not offered that handler for a while.
+Such a worker is offered every job of its queues. When it reports a missing handler, its session is not offered that
+handler for a while.
 """
 
 from collections.abc import Iterable

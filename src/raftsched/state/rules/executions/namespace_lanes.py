@@ -13,6 +13,6 @@ def begin(context: ApplyContext) -> None:
 
 
 def finish(context: ApplyContext) -> None:
-    """Nothing has to move. The previous release records the split in these two steps, so every replica does."""
+    """Nothing has to move. The split has two steps only because both writes are part of the digest."""
     if context.catalog.moves_lanes:
         context.catalog.split_lanes_by_namespace(moves_lanes=False)

@@ -1,6 +1,6 @@
 """Stores the output (log text) of attempts: checkpoints while they run, and both ends once they have ended.
 
-Below level 6, notes have no kind, so there are only plain rows (store/executions/output_rows.py).
+A note without a kind is stored as a plain row (store/executions/output_rows.py).
 """
 
 from collections.abc import Sequence
@@ -85,7 +85,7 @@ def on_return(context: ApplyContext, returned: ExecutionBatch, results: Sequence
         keys.pack_id(ids.item(-1) + 1), 0
     ):
         return results
-    stored, may_share = [*results], bool(results)
+    stored = [*results]
     for execution in [*ids_with_rows(cursor, b"", ids.tolist())]:
         at, execution_key = int(ids.searchsorted(execution)), keys.pack_id(execution)
         key = keys.attempt(execution_key, token := returned["token"].item(at))
@@ -93,7 +93,7 @@ def on_return(context: ApplyContext, returned: ExecutionBatch, results: Sequence
             continue
         if layout.is_checkpoint:
             writer.delete(table, key)
-        elif may_share and families.range_of(writer, returned["job"].item(at)) is None:
+        elif results and families.range_of(writer, returned["job"].item(at)) is None:
             stored[at] = shared_results.share(writer, execution_key, token, layout, stored[at])
     return stored
 

@@ -1,4 +1,4 @@
-"""Restricts a worker's reports to the leases of its session. From level 3 on.
+"""Restricts a worker's reports to the leases of its session.
 
 The fencing token alone does not authorize a report, because tokens are sequential and easy to guess.
 """

@@ -1,8 +1,7 @@
 """Chooses the profile (the interned job settings) with which a triggered or backfilled occurrence starts.
 
-Such an occurrence may wait in the overlap queue while its job is updated. From level 3 on, it then starts with
-the job's current settings, except that a trigger keeps the content type of its payload, and a backfill keeps its
-priority. At lower levels, it starts with the profile with which it was requested.
+Such an occurrence may wait in the overlap queue while its job is updated. It then starts with the job's current
+settings, except that a trigger keeps the content type of its payload, and a backfill keeps its priority.
 """
 
 from raftsched.internal.v1 import command_pb2

@@ -1,10 +1,8 @@
 """Lets a handler keep its places after a cancel or a run timeout has ended its lease. job_keys/holders.py frees them.
 
-From level 6 on, a *stopping handler* counts against all limits, keys and shares of its lease, and against its job's
-overlap policy (occurrences/deferral.py). At level 5, only a cancelled handler counts, and only against its keys.
+A *stopping handler* counts against all limits, keys and shares of its lease, and against its job's overlap policy
+(occurrences/deferral.py).
 """
-
-from collections.abc import Iterable
 
 from raftsched.model.limits import STOP_WAIT_MAX_MS
 from raftsched.state.context import ApplyContext
@@ -16,12 +14,16 @@ from raftsched.store.jobs.key_holders import StoppingHandler
 
 
 def end_leases(context: ApplyContext, leased: ExecutionBatch) -> dict[int, bool]:
-    """Turns leased executions into stopping handlers, from level 6 on. Returns the value of `LeaseEnded.awaited`."""
+    """Turns leased executions into stopping handlers. Returns the value of `LeaseEnded.awaited`."""
     context.accounts.keep_running(leased)
-    awaited = add(context, leased.items())
+    handlers = [_handler_of(context, *execution) for execution in leased.items()]
+    for handler in handlers:
+        key_holders.put(context.writer, handler.rows())
+    context.limits.count_stopping(handlers, 1)
+    context.catalog.marks.keep_profiles(one.profile for one in handlers)
     _count_against_policies(context, leased)
     lease_blocks.end_unsettled(context, leased)
-    return awaited
+    return {one.execution: bool(one.root) for one in handlers}
 
 
 def _count_against_policies(context: ApplyContext, leased: ExecutionBatch) -> None:
@@ -53,30 +55,16 @@ def _list(context: ApplyContext, packed_job: bytes, attempt: bytes) -> None:
     unfinished.set_deferring(context, packed_job)
 
 
-def add(context: ApplyContext, leased: Iterable[tuple[bytes, bytes]]) -> dict[int, bool]:
-    """Like `end_leases` for each (key, row), but the caller ends the leases."""
-    candidates = [_handler_of(context, *execution) for execution in leased]
-    handlers = [one for one in candidates if one.profile or one.concurrency_key or one.root]
-    for handler in handlers:
-        key_holders.put(context.writer, handler.rows())
-    context.limits.count_stopping(handlers, 1)
-    context.catalog.marks.keep_profiles(one.profile for one in handlers)
-    return {one.execution: bool(one.root) for one in handlers}
-
-
 def _handler_of(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> StoppingHandler:
     row = rows.ExecutionRow.unpack(execution_row)
     profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
-    until_ms, holds_all = context.now_ms + STOP_WAIT_MAX_MS, True
-    if profile.run_timeout_ms and not holds_all:
-        until_ms = min(until_ms, row.leased_ms + profile.run_timeout_ms)
     return StoppingHandler(
         keys.unpack_id(execution_key),
         row.session,
         row.token,
         row.leased_ms,
-        until_ms,
+        context.now_ms + STOP_WAIT_MAX_MS,
         concurrency_key=profile.concurrency_key,
         root=key_holders.root_of(context.writer, row.job),
-        profile=row.profile if holds_all else 0,
+        profile=row.profile,
     )

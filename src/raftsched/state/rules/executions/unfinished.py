@@ -36,8 +36,8 @@ def is_limited(settings: Profile) -> bool:
 def in_flight(context: ApplyContext, packed_job: bytes, job_row: bytes) -> tuple[list[Execution], bool]:
     """Returns the job's unfinished executions, and whether there may be more beyond MAX_EXECUTIONS.
 
-    From level 3 on the oldest comes first; before that, the newest. The order matters to a cancel: each cancelled
-    execution may start a downstream job, whose overlap policy must get the ticks in ascending order.
+    The oldest comes first. The order matters to a cancel: each cancelled execution may start a downstream job, whose
+    overlap policy must get the ticks in ascending order.
     """
     found, has_more = _newest_first(context, packed_job, job_row)
     return found[::-1], has_more

@@ -111,9 +111,9 @@ def _must_wait(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool
 def _is_paused(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:
     """Whether the job is paused.
 
-    From level 3 on, a COMPLETED job also counts as paused while its workflow or the job that has replaced it is paused,
-    even if that pause began before the job completed. If the workflow has been replaced, the workflow that now has its
-    name is checked instead.
+    A COMPLETED job also counts as paused while its workflow or the job that has replaced it is paused, even if that
+    pause began before the job completed. If the workflow has been replaced, the workflow that now has its name is
+    checked instead.
     """
     writer = context.writer
     if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:

@@ -89,7 +89,7 @@ class FirePlan:
         self._expired[chosen] = [*map(start_deadline.has_passed, repeat(context), profiles, ticks_ms, repeat(0))]
         if True in self._expired.tobytes():
             self.is_skipped |= self._expired
-            self.fires_singly |= self._expired & ~(self.recurs & catch_up.batches_any_settings(context))
+            self.fires_singly |= self._expired & ~self.recurs
 
     def _find_overlaps(self) -> None:
         skips, last = self._having(lambda traits: traits.skips_overlap), self._heads["last_execution"]
@@ -111,11 +111,8 @@ class FirePlan:
         # The next due time is derived from `jitter_ms`, which is wrong if `catch_up_interval` has postponed the job.
         if np.count_nonzero(is_paced := self._having(lambda traits: traits.catch_up_interval_ms > 0)):
             is_paced &= self.recurs & (self._having(lambda traits: traits.jitter_ms > 0) | (self.jitter_ms != 0))
-            if catch_up.batches_any_settings(context):
-                jobs = self._heads.ids[is_paced].tolist()
-                self.jitter_ms[is_paced] = [*map(Profile.jitter_of, self._settings(is_paced), jobs)]
-            else:
-                self.fires_singly |= is_paced
+            jobs = self._heads.ids[is_paced].tolist()
+            self.jitter_ms[is_paced] = [*map(Profile.jitter_of, self._settings(is_paced), jobs)]
         # It is also wrong if a negative due time was raised to 0.
         self.fires_singly |= self.recurs & (self.due_ms == 0)
         ticking = self.recurs & ~self.fires_singly
@@ -131,11 +128,9 @@ class FirePlan:
         # `_catch_up` implements only the default policy, which runs the latest tick.
         is_late = self._having(lambda traits: not traits.fires_latest_only) & (is_behind | is_missed)
         is_late = ticking & (is_late | is_paced)
-        if True in is_late.tobytes() and catch_up.runs_in_batches(context):
+        if True in is_late.tobytes():
             # Without an interval, fire_singly.py skips the following due ticks too, as one range.
             is_left = self.is_skipped & is_behind & self._having(lambda traits: not traits.catch_up_interval_ms)
-            if not catch_up.batches_any_settings(context):
-                is_left = self.needs_tracking | self.is_skipped
             self._run_in_turn(is_late & (self.next_ms != 0) & ~is_left)
             ticking &= ~self.runs_in_turn
         self.fires_singly |= ticking & is_late

@@ -38,7 +38,7 @@ def needs_decision(context: ApplyContext, profile: Profile, packed_job: bytes) -
     """Whether `max_runs` or an overlap policy with a limit could affect the job's next occurrence."""
     if _counts_runs(profile) or packed_job in context.tracked or packed_job in context.successors:
         return True
-    if profile.tracks_unfinished and profile.overlap == OVERLAP_POLICY_ALLOW and catch_up.batches_any_settings(context):
+    if profile.tracks_unfinished and profile.overlap == OVERLAP_POLICY_ALLOW:
         return unfinished.count_reaches(context, packed_job, profile.overlap_limit)
     return profile.tracks_unfinished and (
         unfinished.count_reaches(context, packed_job, 1) or overlap_queue.length_reaches(context, packed_job, 1)

@@ -1,4 +1,4 @@
-"""Job keys, which make jobs unique or debounce them. From level 4 on.
+"""Job keys, which make jobs unique or debounce them.
 
 A key belongs to a namespace and a handler, and has two *places*: one for the job that has *begun*, and one for the job
 that *waits*. A job waits until its first lease, and has begun from then until it ends. A replay waits again. A *send*
@@ -18,10 +18,10 @@ Each send is decided by its own settings, in the command's order (decision.py). 
 A replay cannot take new values, because it inherits the children and the progress that the old ones produced.
 While it waits, the replay of a newer job also cancels it (commands/dead_letters.py).
 
-From level 6 on, a replay that *continues* a journal or progress counts as begun for a send with if_waiting=keep, since
+A replay that *continues* a journal or progress counts as begun for a send with if_waiting=keep, since
 it may never read again what the sender has changed. If that needs a third place, the send cancels the replay.
 
-From level 5 on, a job that has ended stays ahead of the waiting job while its handler is stopping, or a descendant is
+A job that has ended stays ahead of the waiting job while its handler is stopping, or a descendant is
 unfinished (holders.py). It has no place and absorbs no send, and if_running=replace cancels those descendants.
 outdating.py records the dead letters that a bulk replay must skip.
 

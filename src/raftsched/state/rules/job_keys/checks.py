@@ -6,7 +6,6 @@ from itertools import compress
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
-from raftsched.state.context import ApplyContext
 from raftsched.state.rules.creation.checks import Profiles
 from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.job_keys.decision import Policy, Send
@@ -23,10 +22,8 @@ def set_keys(create: command_pb2.CreateJobs, keys: Sequence[str], policies: Sequ
         create.job_keys.positions.extend(map(positions.__getitem__, policies))
 
 
-def checked_sends(
-    context: ApplyContext, command: command_pb2.CreateJobs, jobs: JobColumns, profiles: Profiles
-) -> Sequence[Send]:
-    """Returns a Send for each job, or nothing if no job has a key. Raises InvalidField or NodeTooOld."""
+def checked_sends(command: command_pb2.CreateJobs, jobs: JobColumns, profiles: Profiles) -> Sequence[Send]:
+    """Returns a Send for each job, or nothing if no job has a key. Raises InvalidField."""
     flags = [profile.has_key for profile in profiles]
     if not command.HasField("job_keys") and not any(flags):
         return ()

@@ -1,4 +1,4 @@
-"""Keeps keys taken while work continues after its execution has ended. From level 5 on.
+"""Keeps keys taken while work continues after its execution has ended.
 
 There are two kinds of *holders* (store/jobs/key_holders.py). A waiting job is deferred while its key has a holder,
 except that a replay does not wait for the children that it takes over.
@@ -152,7 +152,7 @@ def recheck(context: ApplyContext, family: int) -> None:
         spawns = families.spawns(context.writer, family)
         context.writer.written_rows += len(spawns)
         if any(spawn.unfinished for spawn in spawns):
-            # The job may be ready, if the tree's root has ended before level 5.
+            # The job may be ready, if the tree's root ended under an earlier release, which did not hold the key.
             _defer_waiting_job(context, root)
         else:
             end_family(context, family)

@@ -3,20 +3,16 @@
 The jobs of a key first run in order of id. So a job that ends needs to update only the row just before its own.
 """
 
-from itertools import islice
 from operator import attrgetter
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
-from raftsched.state.rules.executions.transitions import IS_TERMINAL
-from raftsched.state.rules.job_keys import places
-from raftsched.store import keys, rows
-from raftsched.store.cursors import keys_with_prefix, rows_beyond
+from raftsched.store import keys
+from raftsched.store.cursors import rows_beyond
 from raftsched.store.executions import families
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs import key_rows
-from raftsched.store.meta.meta_keys import META_OUTDATING
 
 
 def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
@@ -51,31 +47,3 @@ def forget(context: ApplyContext, packed_jobs: list[bytes]) -> None:
         extras = [keys.extra(packed_job, keys.EXTRA_KEY) for packed_job in packed_jobs]
         for extra, value in writer.get_many(context.tables.extras, extras):
             writer.delete(table, value[: key_rows.DIGEST_BYTES] + extra[: keys.ID_BYTES])
-
-
-def begin_level(context: ApplyContext) -> None:
-    """Starts a pass over the jobs that ended at level 4."""
-    if context.writer.has_rows(context.tables.dead_letters):
-        context.writer.put(context.tables.meta, META_OUTDATING, keys.NO_JOB)
-
-
-def is_migrating(context: ApplyContext) -> bool:
-    return context.writer.has_rows(context.tables.meta, META_OUTDATING)
-
-
-def migrate_some(context: ApplyContext, limit: int) -> None:
-    writer, tables = context.writer, context.tables
-    if not limit or (position := writer.get(tables.meta, META_OUTDATING)) is None:
-        return
-    extras = list(islice(keys_with_prefix(writer.cursor(tables.extras), b"", position + b"\0"), limit))
-    keyed = [key[: keys.ID_BYTES] for key in extras if key[keys.ID_BYTES] == keys.EXTRA_KEY]
-    if ran := [
-        (key, row)
-        for key, row in places.executions_of(context, keyed)
-        if row[rows.EXECUTION_STATUS] in IS_TERMINAL and places.has_begun(row)
-    ]:
-        _record(context, ExecutionBatch.of_rows(*zip(*ran, strict=True)))
-    if len(extras) == limit:
-        writer.put(tables.meta, META_OUTDATING, extras[-1])
-    else:
-        writer.delete(tables.meta, META_OUTDATING)

@@ -1,4 +1,4 @@
-"""Stores the pause of a COMPLETED job as a flag, because the job's state cannot also be PAUSED. From level 3 on.
+"""Stores the pause of a COMPLETED job as a flag, because the job's state cannot also be PAUSED.
 
 A job whose schedule has ended may still have occurrences in its overlap queue or a running backfill, and the flag stops
 both. The flag is cleared by a resume, or when no such work remains. If `apply` replaces a paused job with one whose

@@ -104,7 +104,7 @@ def on_jobs_removed(context: ApplyContext, jobs: Mapping[bytes, bytes], last_row
             if declared is not None and declared.id == keys.unpack_id(packed_job):
                 declared.has_run = job_row[rows.JOB_STATE] == rows.JOB_FIRED
                 if last_row := last_rows.get(job_row[rows.JOB_LAST_EXECUTION]):
-                    declared.ended = _final_state(context, last_row)
+                    declared.ended = _final_state(last_row)
                 _keep_if_has_run(context, declared)
     if not context.graph.has_edges:
         return
@@ -120,7 +120,7 @@ def on_jobs_removed(context: ApplyContext, jobs: Mapping[bytes, bytes], last_row
             expiry.check_upstream_failed(context, id_columns.pack_id_range(declared.id, declared.count))
 
 
-def _final_state(context: ApplyContext, last_row: bytes) -> int:
+def _final_state(last_row: bytes) -> int:
     """Returns the state that later downstreams count. A cancelled replay leaves its dead letter's failure."""
     status, is_replay = last_row[rows.EXECUTION_STATUS], rows.cause_of(last_row) == execution_pb2.EXECUTION_CAUSE_REPLAY
     has_failed = is_replay and status == ExecutionState.CANCELLED

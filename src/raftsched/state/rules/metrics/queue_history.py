@@ -1,4 +1,4 @@
-"""Stores each queue's throughput and latency over time, in fixed time buckets. From level 3 on.
+"""Stores each queue's throughput and latency over time, in fixed time buckets.
 
 Successes and failures are exact: every node counts them identically, with one write per queue and commit. Measuring
 how long executions waited and ran costs work per execution, so only the node that proposed the lease or the worker's

@@ -2,24 +2,17 @@
 
 A *watched* job has opted into per-job metrics with the label `raftsched/metrics=true`. Its row in the `stored_counts`
 table has the time of its last success, and its *awaited time*: the scheduled time for which the next success is
-expected. The counts exist from level 2 on; jobs and dead letters from level 1 are counted by a migration in bounded
-slices.
+expected.
 """
 
-from collections import Counter
 from collections.abc import Sequence
-from itertools import islice
-
-import lmdb
 
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.cursors import find_among, seek_back
+from raftsched.store.cursors import find_among
 from raftsched.store.jobs import job_table
 from raftsched.store.records.stored_count_rows import (
     DEAD_COUNT,
-    DEAD_LETTERS_LEFT,
-    JOBS_LEFT,
     PAUSED,
     PAUSED_COUNT,
     WATCH_LABEL,
@@ -101,53 +94,13 @@ def _is_watched(job_row: bytes) -> bool:
 def count_dead_letter(context: ApplyContext, entry: bytes, change: int) -> None:
     """Counts a row that was added to `dead_letters` (`change` is 1) or removed from it (-1)."""
     context.state.dead_letters += change
-    if entry > (context.writer.get(context.tables.stored_counts, DEAD_LETTERS_LEFT) or b""):
-        _add_dead(context, keys.unpack_dead_letter(entry)[0], change)
-
-
-def begin_level(context: ApplyContext) -> None:
-    for left, table in ((JOBS_LEFT, context.tables.jobs), (DEAD_LETTERS_LEFT, context.tables.dead_letters)):
-        if (cursor := context.writer.cursor(table)).last():
-            context.writer.put(context.tables.stored_counts, left, cursor.key())
-
-
-def is_migrating(context: ApplyContext) -> bool:
-    """Whether jobs or dead letters from level 1 remain to be counted."""
-    writer, table = context.writer, context.tables.stored_counts
-    return writer.has_rows(table, JOBS_LEFT) or writer.has_rows(table, DEAD_LETTERS_LEFT)
-
-
-def count_some(context: ApplyContext, limit: int) -> None:
-    """Advances the migration by up to `limit` jobs and `limit` dead letters."""
-    packed_jobs = [packed_job for packed_job, _ in _take(context, JOBS_LEFT, context.tables.jobs, limit)]
-    for packed_job, job_row in job_table.get_many(context.writer, packed_jobs):
-        if job_row[rows.JOB_STATE] in rows.PAUSED_STATES or PACKED_LABEL in job_row:
-            update_job(context, packed_job)
-    dead_letters = _take(context, DEAD_LETTERS_LEFT, context.tables.dead_letters, limit)
-    for namespace, count in Counter(keys.unpack_dead_letter(entry)[0] for entry, _ in dead_letters).items():
-        _add_dead(context, namespace, count)
-
-
-def _take(context: ApplyContext, left: bytes, table: lmdb._Database, limit: int) -> list[tuple[bytes, bytes]]:
-    """Returns the next uncounted rows, highest key first, and advances the cursor stored under the key `left`."""
-    if (highest := context.writer.get(context.tables.stored_counts, left)) is None:
-        return []
-    cursor = context.writer.cursor(table)
-    found = list(islice(cursor.iterprev(), limit + 1)) if seek_back(cursor, highest) else []
-    if len(found) > limit:
-        context.writer.put(context.tables.stored_counts, left, found.pop()[0])
-    else:
-        context.writer.delete(context.tables.stored_counts, left)
-    return found
+    namespace = keys.interned_text(keys.NAMESPACE, keys.unpack_dead_letter(entry)[0])
+    (name,) = context.writer.get_all(context.tables.interned, [namespace])
+    _add(context, DEAD_COUNT + name, change)
 
 
 def _find(context: ApplyContext, kind: bytes, packed_jobs: Sequence[bytes]) -> dict[bytes, bytes]:
     return find_among(context.writer.cursor(context.tables.stored_counts), kind, packed_jobs)
-
-
-def _add_dead(context: ApplyContext, namespace: int, change: int) -> None:
-    (name,) = context.writer.get_all(context.tables.interned, [keys.interned_text(keys.NAMESPACE, namespace)])
-    _add(context, DEAD_COUNT + name, change)
 
 
 def _add(context: ApplyContext, key: bytes, change: int) -> None:

@@ -141,22 +141,9 @@ def advanced_many(context: ApplyContext, schedules: Ints, jobs: Ints, due_ms: In
     writer.delete_each(tables.extras, numbers)
 
 
-def runs_in_batches(context: ApplyContext) -> bool:
-    """Whether late jobs that skip no tick may fire without a Plan. Below level 6, each fires singly."""
-    return True
-
-
-def batches_any_settings(context: ApplyContext) -> bool:
-    """Whether `runs_in_batches` covers all settings, and not only the policy ALL without a window or an interval."""
-    return True
-
-
 def ticks_in_turn(context: ApplyContext, profile: Profile, packed_job: bytes, tick_ms: int, until_ms: int) -> int:
     """Returns how many ticks may be due for `plan` to skip none of them; 0 if it skips `tick_ms` in any case."""
-    most = max_ticks_to_run(settings := profile.message)
-    if not batches_any_settings(context):
-        return 0 if most == 1 or settings.catch_up_window_ms or settings.catch_up_interval_ms else most
-    return 0 if _is_excluded(context, profile, packed_job, tick_ms, until_ms) else most
+    return 0 if _is_excluded(context, profile, packed_job, tick_ms, until_ms) else max_ticks_to_run(profile.message)
 
 
 def paced_ms(context: ApplyContext, profile: Profile, due_ms: int, next_due_ms: int) -> int:

@@ -1,4 +1,4 @@
-"""Defers a new execution while its job has as many runs as its overlap policy allows. From level 6 on.
+"""Defers a new execution while its job has as many runs as its overlap policy allows.
 
 overlap.py decides whether an occurrence gets an execution, and this module decides when that execution becomes ready.
 The two differ for a replay, which always gets an execution, and after a run has ended while its handler is still

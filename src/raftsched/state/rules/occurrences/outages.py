@@ -11,8 +11,8 @@ A *join* is a job with several upstreams, and its *roots* are its direct or indi
 themselves. If the roots have different schedules, one root may run an old tick, and the join must know whether the
 others have skipped that tick or never had it. Such schedules get the longest lookback.
 
-Levels 1 to 3 store neither lookbacks nor pins, and every schedule has the longest lookback. At the rise to level 4, a
-scan of the jobs (commands/restamp.py) notes the lookbacks, and pins the starts and the pauses.
+Jobs that earlier releases wrote may have neither lookbacks nor pins. A scan of the jobs (commands/restamp.py) then
+notes the lookbacks, and pins the starts and the pauses. Until it ends, every schedule has the longest lookback.
 """
 
 from collections.abc import Iterable
@@ -100,7 +100,7 @@ def pin_now(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
 
 
 def pin_past(context: ApplyContext, schedule: Schedule, packed_job: bytes, job_row: bytes) -> None:
-    """Pins the job's start and both ends of its last pause, which have no pins if an earlier level stored them."""
+    """Pins the job's start and both ends of its last pause, which have no pins if an earlier release wrote them."""
     pin(context, schedule, rows.number_at(job_row, rows.JOB_SCHEDULED_FOR))
     pause = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_PAUSE))
     for time_ms in rows.PAUSE.unpack_from(pause) if pause else ():
@@ -121,7 +121,7 @@ def deferred_skip(context: ApplyContext, schedule: Schedule, packed_job: bytes, 
     handled_ms, until_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]), _due_until_ms(context, packed_job, job_row)
     if until_ms // SECOND_MS <= handled_ms // SECOND_MS or not pin(context, schedule, until_ms):
         return b""
-    # The scan at the rise to level 4 may not have reached this job yet, and passes over cancelled jobs.
+    # The scan of commands/restamp.py may not have reached this job yet, and passes over cancelled jobs.
     pin_past(context, schedule, packed_job, job_row)
     return rows.DEFERRED_SKIP.pack(max(handled_ms, context.ticks.last(schedule.id)), until_ms, reason)
 

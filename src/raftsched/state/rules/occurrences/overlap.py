@@ -5,7 +5,7 @@ optional limit. Under REPLACE it cancels those executions and starts. The execut
 jobs that it has replaced) count too; see predecessor_runs.py. So does an ended run with orphans; see
 children/orphans.py.
 
-A replay is never skipped or queued, and counts as unfinished for later occurrences. From level 6 on, REPLACE does not
+A replay is never skipped or queued, and counts as unfinished for later occurrences. REPLACE does not
 cancel it, and any new execution may have to wait before it is ready; see deferral.py.
 """
 
@@ -300,7 +300,7 @@ def _is_unfinished(context: ApplyContext, execution_key: bytes) -> bool:
 def _replace(context: ApplyContext, packed_job: bytes) -> bool:
     """Cancels the executions and orphans of the job and its predecessors; returns whether it found an execution.
 
-    From level 6 on it spares replays, with the orphans that they have taken over. Their dead letters are resolved
+    It spares replays, with the orphans that they have taken over. Their dead letters are resolved
     already, so a cancelled replay could not be repeated.
     """
     # The predecessors' queues are emptied first, or cancelling an execution would start their next occurrence.

@@ -1,4 +1,4 @@
-"""Finds the executions of a job's predecessors, which count against the job's overlap policy. From level 3 on.
+"""Finds the executions of a job's predecessors, which count against the job's overlap policy.
 
 When `apply` replaces a job, the new job (the successor) takes the name while the old job (the predecessor) finishes its
 executions. The two must not overlap any more than two executions of one job would. This module reads the links between

@@ -182,11 +182,10 @@ def without_expired(
 
 def on_deadlines(context: ApplyContext, timers: Sequence[bytes], budget: Budget) -> None:
     """Deletes expired START_DEADLINE timers, and skips their unstarted occurrences, until the budget is spent."""
-    size = _TIMERS_AT_ONCE
-    for start in range(0, len(timers), size):
+    for start in range(0, len(timers), _TIMERS_AT_ONCE):
         if budget.is_spent:
             break
-        context.writer.delete_each(context.tables.deadlines, some := timers[start : start + size])
+        context.writer.delete_each(context.tables.deadlines, some := timers[start : start + _TIMERS_AT_ONCE])
         owners = [(keys.pack_id(number), place) for _, _, number, place in map(keys.unpack_deadline, some)]
         found = context.executions.get_many(sorted({key for key, place in owners if not place}))
         waiting = [(key, row) for key, row in found if row[rows.EXECUTION_STATUS] in _WAITING]

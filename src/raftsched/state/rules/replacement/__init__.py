@@ -3,7 +3,7 @@
 An apply makes each of its changes with an Ensure command. Some changes, such as new dependencies, cannot be made in
 place. Ensure then creates a *successor* that takes the name, and *retires* the *predecessor*. A *prune* retires a job
 that the apply no longer lists, without a successor. A retiring job finishes the work that it has begun, and is then
-cancelled. These are the rules of level 3.
+cancelled.
 
 The capitals are the values of a job's retirement flag, which is stored separately from the job's state:
 
@@ -49,7 +49,7 @@ In this package:
 
 Elsewhere in the state machine:
 
-* `commands/ensure.py` and `commands/workflow_operations.py` are the entry points. `earlier/ensure.py` has level 2.
+* `commands/ensure.py` and `commands/workflow_operations.py` are the entry points.
 * Rules lower in the import order read what this package writes: `occurrences/predecessor_runs.py` for invariant 5,
   `dependencies/work_queue.py` for invariant 6, and `dependencies/suppression.py` for invariant 7. They resume a waiting
   retirement through `jobs/operation_queue.py`.

@@ -1,4 +1,4 @@
-"""Transfers a dependent job's unstarted instances to its successor when the job is replaced. From level 3 on.
+"""Transfers a dependent job's unstarted instances to its successor when the job is replaced.
 
 An instance is the job's occurrence for one tick of its upstreams, with the upstream outcomes counted so far. For
 example, `report` waits for `a` and `b`, and is replaced after `a` has finished 02:00. The new `report` inherits that

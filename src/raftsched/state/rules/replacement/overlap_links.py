@@ -1,4 +1,4 @@
-"""Links a successor to its retiring predecessors, so that its overlap policy counts their executions. From level 3 on.
+"""Links a successor to its retiring predecessors, so that its overlap policy counts their executions.
 
 The successor is the job that an `apply` has created to replace the predecessors, which are finishing their work. A link
 is stored in both directions, and lasts until the retirement cancels the predecessor. `context.successors` caches which

@@ -1,4 +1,4 @@
-"""Prunes a job or workflow that a deployment no longer lists: retires it without a successor. From level 3 on.
+"""Prunes a job or workflow that a deployment no longer lists: retires it without a successor.
 
 Its schedule ends, and its backfills, its queued occurrences and the executions that no worker has begun are cancelled.
 Executions that have begun continue, and a workflow completes the runs that have begun. retirement.py then cancels the
@@ -62,27 +62,24 @@ def _prune_jobs(context: ApplyContext, declared: command_pb2.Declaration, jobs: 
     is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
     roots = {key: row for key, row in jobs.items() if not context.catalog.profile(row[rows.JOB_PROFILE]).depends}
     unstarted, has_others = ({}, True) if is_single else _unstarted_runs(context, roots)
-    # Cancelling executions one by one is slow, but that order of writes is part of level 3's digest.
-    for group in [[*jobs]]:
-        for packed_job in group:
-            retired.set_flag(
-                context, packed_job, retirement_flags.PRUNED, retirement_flags.successor_of(context.writer, packed_job)
-            )
-            operation_queue.wake_retirement(context, packed_job)
-            # Steps with upstreams keep their queues and backfills, because they serve runs that have already begun.
-            if is_single or packed_job in roots:
-                backfills.cancel_running(context, packed_job)
-                overlap.skip_queued(context, packed_job, jobs[packed_job], _CANCELLED)
-        recurring = [packed_job for packed_job in group if retirement.is_recurring(jobs[packed_job])]
-        _revoke_unstarted(context, [one for packed_job in recurring for one in unstarted.get(packed_job, ())])
-        for packed_job in group:
-            job_row = jobs[packed_job]
-            if is_single and _cancel_unstarted(context, packed_job, job_row):
-                continue
-            if retirement.is_recurring(job_row):
-                schedule_end.end_schedule(context, packed_job, job_row, _CANCELLED)
-            else:
-                retirement.stop_one_off(context, declared, packed_job, job_row)
+    for packed_job, job_row in jobs.items():
+        retired.set_flag(
+            context, packed_job, retirement_flags.PRUNED, retirement_flags.successor_of(context.writer, packed_job)
+        )
+        operation_queue.wake_retirement(context, packed_job)
+        # Steps with upstreams keep their queues and backfills, because they serve runs that have already begun.
+        if is_single or packed_job in roots:
+            backfills.cancel_running(context, packed_job)
+            overlap.skip_queued(context, packed_job, job_row, _CANCELLED)
+    recurring = [packed_job for packed_job, job_row in jobs.items() if retirement.is_recurring(job_row)]
+    _revoke_unstarted(context, [one for packed_job in recurring for one in unstarted.get(packed_job, ())])
+    for packed_job, job_row in jobs.items():
+        if is_single and _cancel_unstarted(context, packed_job, job_row):
+            continue
+        if retirement.is_recurring(job_row):
+            schedule_end.end_schedule(context, packed_job, job_row, _CANCELLED)
+        else:
+            retirement.stop_one_off(context, declared, packed_job, job_row)
     # A later step of a one-off workflow can fire before the roots have run, if a step between them was cancelled. The
     # run then counts as begun.
     has_later = any(row[rows.JOB_STATE] == rows.JOB_FIRED for key, row in jobs.items() if key not in roots)

@@ -1,6 +1,6 @@
 """Replaces a job or workflow (the *predecessor*) with the *successor* that an `apply` has just created.
 
-This module is used from level 3 on. The predecessor's schedule ends at once. Its missed ticks, its unstarted instances
+The predecessor's schedule ends at once. Its missed ticks, its unstarted instances
 and, if it is paused, its overlap queue move to the successor where possible, and are otherwise recorded as skipped. Its
 executions, its backfills and an unpaused overlap queue continue, and retirement.py cancels the predecessor after them.
 
@@ -64,8 +64,7 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
             continue
         successor = successor_of.get(packed_job)
         # The link to the successor serves to forward the job's outcomes to downstreams outside its workflow.
-        needs_link = True
-        retired.set_flag(context, packed_job, retirement_flags.REPLACED, successor if successor and needs_link else b"")
+        retired.set_flag(context, packed_job, retirement_flags.REPLACED, successor or b"")
         if not retirement.is_recurring(job_row):
             retirement.stop_one_off(context, declared, packed_job, job_row)
             continue

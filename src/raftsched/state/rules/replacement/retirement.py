@@ -9,7 +9,7 @@ While the retirement is suspended, a finished step may start another step that t
 only a pass that never had to wait proves that all jobs are idle. The operation's action then changes to CANCEL, for a
 final pass.
 
-A job with unlimited overlap may have an unfinished execution anywhere in its history. From level 4 on, the retirement
+A job with unlimited overlap may have an unfinished execution anywhere in its history. The retirement
 searches all of it, in parts. After each part it goes to the back of the work queue, which counts as waiting.
 
 A replaced job's *successor* is the job that has taken its name. A *root* is a job without upstreams.
@@ -50,7 +50,7 @@ _NOTE = "replaced or pruned"
 def start_retirement(context: ApplyContext, declared: command_pb2.Declaration, *, drops_unbegun: bool = False) -> None:
     """Starts the retirement of the declared jobs. Until it ends, commands that use their name also affect them.
 
-    With `drops_unbegun` (used from level 3 on), the retirement does not wait for the roots' unstarted executions.
+    With `drops_unbegun`, the retirement does not wait for the roots' unstarted executions.
     """
     operation = command_pb2.WorkflowOperation(
         action=command_pb2.WORKFLOW_ACTION_RETIRE,
@@ -250,7 +250,7 @@ def stop_one_off(context: ApplyContext, declared: command_pb2.Declaration, packe
     """
     state = job_row[rows.JOB_STATE]
     is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
-    if state == rows.JOB_WAITING or (is_single and pausing.is_pausable(context, job_row)):
+    if state == rows.JOB_WAITING or (is_single and pausing.is_pausable(job_row)):
         pausing.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(packed_job), note=_NOTE))
 
 

@@ -1,4 +1,4 @@
-"""Finds the past and pending ticks of an upstream's successor, for instance_transfer.py. From level 3 on.
+"""Finds the past and pending ticks of an upstream's successor, for instance_transfer.py.
 
 An apply replaces a job by creating a new one, its *successor*. It replaces upstreams before their downstreams, in
 separate log entries. In between, the old downstream has edges only to the old upstream, so it misses whatever the new

@@ -3,7 +3,7 @@
 A client that gets no response repeats its call on another node, but the network may still deliver the first copy, long
 after the answer. "Delete the job NAME" was answered with NOT_FOUND, say, and the caller has since created that job.
 
-From level 7 on, each command of such a call has `Command.call`, a digest of the call. If the call's request id was
+Each command of such a call has `Command.call`, a digest of the call. If the call's request id was
 generated, the node records the answer under that digest before it responds (api/calls/answers.py). A command with a
 recorded digest is rejected.
 """

@@ -52,8 +52,8 @@ class Known:
         return cls(fingerprint, range(first, first + count), checksum=tail)
 
 
-def checksum_of(context: ApplyContext, payloads: Iterable[bytes]) -> bytes:
-    """Returns a checksum of a request's payloads, or b"" at a level that stores none."""
+def checksum_of(payloads: Iterable[bytes]) -> bytes:
+    """Returns a checksum of a request's payloads."""
     checksum = 0
     for payload in payloads:
         checksum = zlib.crc32(payload, checksum + len(payload) + 1)

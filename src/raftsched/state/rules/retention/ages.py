@@ -1,4 +1,4 @@
-"""Computes when executions and skipped ticks reach their retention age. All levels share these rules."""
+"""Computes when executions and skipped ticks reach their retention age."""
 
 from dataclasses import dataclass
 

@@ -22,7 +22,7 @@ class Candidates:
     is no child that its parent keeps, and has no executions that wait for an older one or were stepped over. Nearly all
     executions are plain, and the rules decide about those as arrays. They examine the others row by row.
 
-    Invariant: both paths make the same writes, in the same order. No level therefore needs to say which one applies.
+    Invariant: both paths make the same writes, in the same order.
     """
 
     def __init__(self, context: ApplyContext, batch: ExecutionBatch) -> None:

@@ -45,14 +45,8 @@ class _Pass(NamedTuple):
     last: int = 0
 
 
-def begin_level(context: ApplyContext) -> None:
-    """Starts the migration of the execution blocks of level 4."""
-    context.executions.checkpoint()
-    context.executions.repacker.begin_migration()
-
-
 def next_slice_ms(context: ApplyContext) -> int | None:
-    blocks, repacks = context.executions.blocks_with_garbage, _repacks(context)
+    blocks, repacks = context.executions.blocks_with_garbage, context.executions.repacker.has_work
     if not (blocks or repacks or context.executions.has_long_log):
         return None
     latest_ms = _latest_ms(context)
@@ -69,7 +63,7 @@ def advance_if_due(context: ApplyContext) -> None:
         return
     executions = context.executions
     # Blocks that a backlog would soon free are not rewritten more often just because the repacker needs slices.
-    is_for_repacker = _is_draining(context) and _repacks(context)
+    is_for_repacker = _is_draining(context) and executions.repacker.has_work
     is_checkpoint_due = _latest_ms(context) // CHECKPOINT_MS < context.now_ms // CHECKPOINT_MS
     if is_checkpoint_due and executions.has_long_log:
         executions.checkpoint()
@@ -78,17 +72,13 @@ def advance_if_due(context: ApplyContext) -> None:
         context.writer.put(context.tables.meta, META_PASS, id_columns.pack_ids(current._replace(visited=visited)))
     elif is_checkpoint_due or not is_for_repacker:
         executions.compact(SLICE_RECORDS)
-    if _repacks(context):
+    if executions.repacker.has_work:
         executions.repacker.advance(SLICE_RECORDS)
     context.writer.put(context.tables.meta, META_COMPACTED, keys.pack_id(context.now_ms))
 
 
 def _is_draining(context: ApplyContext) -> bool:
     return context.queues.total_ready > READY_PER_EXECUTION_BLOCK * context.executions.blocks_with_garbage
-
-
-def _repacks(context: ApplyContext) -> bool:
-    return context.executions.repacker.has_work
 
 
 def _current_pass(context: ApplyContext) -> _Pass | None:

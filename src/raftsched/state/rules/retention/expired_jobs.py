@@ -128,7 +128,7 @@ class JobExaminer:
         elif state == rows.JOB_UPSTREAM_FAILED:
             since = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_UPSTREAM_FAILED))
             if since is None:
-                # Earlier levels did not record when the job entered this state, so its age counts from now.
+                # A job that an earlier release put into this state may lack that row, so its age counts from now.
                 expiry.on_upstream_failed(context, packed_job, job_row)
                 return False
             since_ms = past_ms(context, keys.unpack_id(since))

@@ -20,14 +20,8 @@ from raftsched.store import keys, rows
 _ROW = struct.Struct(">QQQII")
 
 
-def stored_cutoff(context: ApplyContext, packed_job: bytes) -> int:
-    """Returns the job's stored cutoff. 0 means that all executions are kept, or that no count has completed yet."""
-    value = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_RETENTION))
-    return keys.unpack_id(value[: keys.ID_BYTES]) if value is not None else 0
-
-
 def cutoff_for(context: ApplyContext, packed_job: bytes, keep: int) -> int:
-    """Like `stored_cutoff`, but returns 0 if the cutoff was counted for another `max_executions` than `keep`."""
+    """Returns the stored cutoff, or 0 to keep all executions unless a count for `keep` has completed."""
     cutoff, _, _, _, counted_for = _read(context, packed_job)
     return cutoff if counted_for == keep else 0
 
@@ -38,7 +32,7 @@ def is_counting(context: ApplyContext, packed_job: bytes) -> bool:
 
 
 def _read(context: ApplyContext, packed_job: bytes) -> tuple[int, ...]:
-    """Returns the job's _ROW. A shorter row, from an older release, lacks `counted_for` and is ignored."""
+    """Returns the job's _ROW. Shorter rows that earlier releases wrote lack `counted_for`, and are ignored."""
     value = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_RETENTION))
     return _ROW.unpack(value) if value is not None and len(value) == _ROW.size else (0,) * 5
 
@@ -74,8 +68,7 @@ class CutoffFinder:
         if self.is_spent:
             return int(cutoff)
         if counted_for != keep:
-            newest_seen = position = 0
-            cutoff = 0
+            cutoff = newest_seen = position = 0
         if not position:
             new = self._count_new(newest, newest_seen, keep // 4 - counted) if newest_seen else None
             if new is not None:

@@ -1,4 +1,4 @@
-"""Enforces the optional age limit of the change feed and of the resolved alerts. From level 4 on.
+"""Enforces the optional age limit of the change feed and of the resolved alerts.
 
 Both are logs in order of time, so only their oldest rows are read. An `age_ms` of 0 means no limit.
 """

@@ -1,4 +1,4 @@
-"""Removes executions from their jobs' histories, in an order that keeps those searchable. From level 4 on.
+"""Removes executions from their jobs' histories, in an order that keeps those searchable.
 
 A job's executions form a linked list from newest to oldest. A search for unfinished executions follows that list up to
 the first missing one, so an execution may go only if all older ones are terminal. It is enough to look at the

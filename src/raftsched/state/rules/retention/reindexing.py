@@ -1,8 +1,9 @@
 """Puts everything that is stored into the expiry index, in bounded slices of Reclaim.
 
-That is needed when the cluster reaches level 4, when the clock is set back, and when the default `max_executions`
-changes. The scan reads jobs, skipped ranges and sessions. Executions with the default retention age need no index rows:
-Reclaim finds them with its cursor over execution ids, which is reset to the beginning.
+That is needed when the clock is set back, and when the default `max_executions` changes. Data that earlier releases
+wrote without the index may have an unfinished scan too. The scan reads jobs, skipped ranges and sessions. Executions
+with the default retention age need no index rows: Reclaim finds them with its cursor over execution ids, which is reset
+to the beginning.
 """
 
 from collections.abc import Callable
@@ -20,9 +21,7 @@ from raftsched.store.records.expiry_rows import Check
 
 def begin(context: ApplyContext) -> None:
     """Starts the scan, or starts it again."""
-    writer, meta = context.writer, context.tables.meta
-    for key in (meta_keys.META_RECLAIM, meta_keys.META_RECLAIM_ASIDE, meta_keys.META_RECLAIMED_UNTIL):
-        writer.delete(meta, key)
+    context.writer.delete(context.tables.meta, meta_keys.META_RECLAIMED_UNTIL)
     if context.state.jobs or context.state.sessions:
         _save(context, 0, keys.pack_id(0))
 

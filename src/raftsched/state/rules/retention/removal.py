@@ -126,6 +126,7 @@ def remove_closed_jobs(
             context.state.jobs_cancelled -= 1
             cancelled_ms = keys.unpack_id(job_row[rows.JOB_CANCELLED_MS])
             expiry.drop_job_check(context, packed_job, job_row, cancelled_ms)
+            # Earlier releases wrote this timer for a job that was cancelled without an execution.
             context.writer.delete(
                 context.tables.deadlines, keys.deadline(keys.CANCELLED, cancelled_ms, keys.unpack_id(packed_job))
             )

@@ -47,10 +47,9 @@ def find_cancellable(context: ApplyContext, packed_job: bytes, job_row: bytes) -
         return None
     in_flight, has_older = unfinished.in_flight(context, packed_job, job_row)
     # Only a search of the whole history can show that nothing is left.
-    may_have_older = has_older
-    has_work = in_flight or may_have_older or predecessor_runs.has_stalled_queue(context, packed_job)
+    has_work = in_flight or has_older or predecessor_runs.has_stalled_queue(context, packed_job)
     is_over = job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_COMPLETED) and not has_work
-    if is_over and not (running_backfills(context.writer, packed_job)):
+    if is_over and not running_backfills(context.writer, packed_job):
         return None
     return CancellableJob(packed_job, job_row, in_flight, has_older)
 
@@ -94,8 +93,6 @@ def set_cancelled(context: ApplyContext, packed_job: bytes, job_row: bytes) -> N
     expiry.wake(context, number)
     if newest == keys.NO_EXECUTION:
         expiry.check_job_at_age(context, packed_job, job_row, context.now_ms)
-    elif newest == keys.NO_EXECUTION:
-        context.writer.put(context.tables.deadlines, keys.deadline(keys.CANCELLED, context.now_ms, number), b"")
     backfills.cancel_running(context, packed_job)
     work_queue.cancelled(context, packed_job, job_row[rows.JOB_LAST_EXECUTION])
     operation_queue.wake_retirement(context, packed_job)

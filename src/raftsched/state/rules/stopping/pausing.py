@@ -36,7 +36,7 @@ def pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChange
         return JobChanged(command.job)
     if completed_pause.is_paused(context, packed_job):
         return JobChanged(command.job)
-    if is_pausable(context, job_row) or has_queued_occurrences(context, packed_job, job_row):
+    if is_pausable(job_row) or has_queued_occurrences(context, packed_job, job_row):
         set_paused(context, packed_job, job_row, command.note)
     elif not completed_pause.pause_if_work_pending(context, packed_job, job_row):
         raise JobStateForbids("the job has no future occurrence, so it cannot be paused", job=str(command.job))
@@ -51,13 +51,13 @@ def paused_predecessors(context: ApplyContext, packed_job: bytes) -> list[tuple[
     return earlier if earlier and not retirement_flags.is_retired(context.writer, packed_job) else []
 
 
-def is_pausable(context: ApplyContext, job_row: bytes) -> bool:
+def is_pausable(job_row: bytes) -> bool:
     """Whether a job that is not paused may still start a run.
 
-    An UPSTREAM_FAILED job may, because replaying its upstream can unblock it. Levels 1 and 2 ignore that.
+    An UPSTREAM_FAILED job may, because replaying its upstream can unblock it.
     """
     state = job_row[rows.JOB_STATE]
-    return state in _PAUSABLE or (state == rows.JOB_UPSTREAM_FAILED)
+    return state in _PAUSABLE or state == rows.JOB_UPSTREAM_FAILED
 
 
 def has_queued_occurrences(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool:

@@ -325,7 +325,10 @@ class Accounts:
 
 
 def _as_running(handlers: Iterable[key_holders.StoppingHandler]) -> ExecutionBatch:
-    """Returns records with the fields that accounts read. Handlers from level 5 have no profile, and are left out."""
+    """Returns records with the fields that accounts read.
+
+    Rows that earlier releases wrote may have no profile, and are left out.
+    """
     counted = [one for one in handlers if one.profile]
     records = np.zeros(len(counted), RECORD)
     records["status"] = int(ExecutionState.RUNNING)

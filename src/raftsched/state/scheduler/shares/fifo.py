@@ -61,10 +61,7 @@ class FifoMerge:
             read = np.where(wants_more, np.minimum(most, _GROWTH * read), read)
 
     def _leading(self, own: Ints, counts: Ints) -> tuple[Ints, Ints]:
-        """Returns the first executions of these lanes, one or more each, as positions in `own` and ids.
-
-        A lane's first id is taken from `oldest`, which an open circuit breaker of level 6 rotates.
-        """
+        """Returns the first executions of these lanes, one or more each, as positions in `own` and ids."""
         (longer,), lane = (counts > 1).nonzero(), arrays.id_range(0, len(own))
         parts = zip(self._lanes.entries[own[longer]].tolist(), (counts[longer] * ENTRY_BYTES).tolist(), strict=True)
         rest = np.frombuffer(b"".join([entries[ENTRY_BYTES:stop] for entries, stop in parts]), ENTRY)["execution"]
