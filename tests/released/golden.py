@@ -158,8 +158,10 @@ def _tables_with_rows(machine: Machine) -> set[str]:
 
 def _set_constant(assignment: str) -> None:
     path, value = assignment.split("=")
-    module, name = path.rsplit(".", 1)
-    setattr(importlib.import_module(module), name, int(value))
+    module_name, name = path.rsplit(".", 1)
+    if not hasattr(module := importlib.import_module(module_name), name):
+        sys.exit(f"the installed release does not define {path}")
+    setattr(module, name, int(value))
 
 
 if __name__ == "__main__":

@@ -8,7 +8,7 @@ import ast
 import io
 import re
 import zipfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from raftsched.node.conversion.archive import ARCHIVE, PACKAGE
 from tests.released.releases import RELEASES
@@ -20,7 +20,7 @@ ENTRIES = ("state.machine", "state.queries.cluster", "store.content", "store.ima
 PATCHES: dict[str, tuple[str, str]] = {}
 
 
-def build() -> bytes:
+def build(package: str = PACKAGE, entries: Iterable[str] = ENTRIES) -> bytes:
     """Returns the archive. It is not compressed, because the bytes would then depend on the build of zlib."""
     with zipfile.ZipFile(SEALED.wheel) as wheel:
         files = {name: wheel.read(name).decode() for name in wheel.namelist() if name.endswith(".py")}
@@ -30,16 +30,16 @@ def build() -> bytes:
         assert files[name].count(old) == 1, name
         files[name] = files[name].replace(old, new)
     with zipfile.ZipFile(packed := io.BytesIO(), "w") as archive:
-        for name in sorted(_closure(files)):
-            member = zipfile.ZipInfo(name.replace("raftsched", PACKAGE, 1))
+        for name in sorted(_closure(files, entries)):
+            member = zipfile.ZipInfo(name.replace("raftsched", package, 1))
             member.create_system = 3  # Unix, wherever this runs
-            archive.writestr(member, _renamed(name, files[name]))
+            archive.writestr(member, _renamed(name, files[name], package))
     return packed.getvalue()
 
 
-def _closure(files: Mapping[str, str]) -> set[str]:
+def _closure(files: Mapping[str, str], entries: Iterable[str]) -> set[str]:
     found: set[str] = set()
-    wanted = [f"raftsched.{entry}" for entry in ENTRIES]
+    wanted = [f"raftsched.{entry}" for entry in entries]
     while wanted:
         module = wanted.pop()
         for name in {f"{module.replace('.', '/')}{end}" for end in (".py", "/__init__.py")} & files.keys() - found:
@@ -54,16 +54,16 @@ def _imports(source: str) -> Iterator[str]:
             yield from (node.module, *(f"{node.module}.{alias.name}" for alias in node.names))
 
 
-def _renamed(name: str, source: str) -> str:
+def _renamed(name: str, source: str, package: str) -> str:
     """Renames the imports, and in a stub also the proto package, which must not clash with the live one.
 
     The new name is as long as the old one, so the stub's serialized descriptor stays valid. Any other "raftsched" may
     be stored data, such as the class of an error.
     """
-    assert len(PACKAGE) == len("raftsched")
+    assert len(package) == len("raftsched")
     if name.endswith("_pb2.py"):
-        return source.replace("raftsched", PACKAGE)
-    return re.sub(r"^( *from )raftsched\b", rf"\1{PACKAGE}", source, flags=re.MULTILINE)
+        return source.replace("raftsched", package)
+    return re.sub(r"^( *from )raftsched\b", rf"\1{package}", source, flags=re.MULTILINE)
 
 
 if __name__ == "__main__":
