@@ -14,5 +14,4 @@ executions that it asks for.
 * The leader's duties: `leader_duties` (deadlines), `tick_loop` (cron ticks), `reclaim_loop` (retention), `sweep_loop`,
   `bulk_loop`, `eviction_loop` (the size budget), `dead_letter_loop` (the age limit of dead letters).
 * This node's commands that await their result: `pending`. Which of them may overtake others: `urgency`.
-* What differs at earlier cluster levels: `earlier/`.
 """

@@ -169,7 +169,6 @@ class LeaderDuties:
             grace_ms=grace_ms,
             defers_backfills=deferred.backfills,
             defers_run_timeouts=deferred.run_timeouts,
-            defers_checksums=deferred.checksums,
         )
         self._submit(command_pb2.Command(tick=tick), TICK_LIMIT, self._on_ticked)
         return None

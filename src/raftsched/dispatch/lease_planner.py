@@ -69,9 +69,6 @@ class LeasePlanner:
     Call `plan` only when all commands of the previous plan have their results.
     """
 
-    _streams_at_once = STREAMS_AT_ONCE
-    _registers_large = _registers_pools = True
-
     def __init__(self, *, machine: MachineViews, submit: Submit, clock: Clock) -> None:
         self._machine = machine
         self._submit = submit
@@ -266,10 +263,6 @@ class LeasePlanner:
                 del self._sending_bytes[stream]
             self._update_availability(stream)
 
-    def review_now(self) -> None:
-        """Makes the next plan check each stream's group."""
-        self._reviewed_s = -math.inf
-
     def stop(self) -> None:
         """Ends all leasing, when the node begins to drain."""
         self._is_stopped = True
@@ -376,7 +369,7 @@ class LeasePlanner:
             if shares := self._choose(group, division, wanted, room, may_prefetch=may_prefetch):
                 likely = min(wanted, sum(shares.values()))
                 self._note_waits(group, shares)
-                proposals += self._commands(group, shares, likely, division)
+                proposals.append(self._command(group, shares, likely, division))
                 asked.append(group)
                 room.total -= likely
                 retries += is_retry
@@ -415,7 +408,7 @@ class LeasePlanner:
             is_due = partial(self._is_due, group, now_s=now_s)
             pool, goes_first = ejected_streams.due_probe(machine, stream.session, joined, coming, is_due)
             if pool:
-                # A probe is one execution, but level 6 may fill all free slots of a partially ejected worker.
+                # A probe is one execution, whatever the limit.
                 queues, limit = [pool.queue], max(1, stream.free_slots)
             elif (
                 not joined.has_rivals
@@ -534,7 +527,7 @@ class LeasePlanner:
             if not (limit := counts[stream] if counts else stream.limit if may_prefetch else stream.free_slots):
                 continue
             limit = min(limit, self._caps.get(stream, limit))
-            if len(chosen) == self._streams_at_once or (chosen and min(total + limit, wanted) > most):
+            if len(chosen) == STREAMS_AT_ONCE or (chosen and min(total + limit, wanted) > most):
                 room.is_full |= total < wanted
                 break
             if not stream.uses_exchanges:
@@ -544,7 +537,7 @@ class LeasePlanner:
                 room.unpaced -= min(limit, wanted)
             chosen[stream] = limit
             total += limit
-            free_slots += self._covered_by(stream, limit)
+            free_slots += min(stream.free_slots, limit)
             if free_slots >= wanted and not counts:
                 break
         return chosen
@@ -559,10 +552,6 @@ class LeasePlanner:
         if self._full_since_s == math.inf:
             return streams
         return sorted(streams, key=lambda one: (not one.free_slots, (one.whole or one).heard_for_plan != self._plans))
-
-    def _covered_by(self, stream: Stream, limit: int) -> int:
-        """Returns how many of the wanted executions a chosen stream accounts for."""
-        return min(stream.free_slots, limit)
 
     def _in_pools(self, group: Group) -> Iterable[Stream]:
         """Returns the available streams, without those of ejected workers."""
@@ -580,9 +569,7 @@ class LeasePlanner:
             if any(self._is_due(group, time_ms, now_s) for time_ms in times_ms):
                 yield stream
 
-    def _commands(
-        self, group: Group, shares: Mapping[Stream, int], likely: int, division: Division
-    ) -> Iterator[Proposal]:
+    def _command(self, group: Group, shares: Mapping[Stream, int], likely: int, division: Division) -> Proposal:
         many = command_pb2.LeaseMany(
             queues=group.next_queues(),
             payload_bytes_limit=PAYLOAD_BYTES_LIMIT,
@@ -596,7 +583,7 @@ class LeasePlanner:
             share = self._add_share(many, one, limit)
             if division.may_overlap:
                 share.most_leased = self._machine.occupancy.leased.get(one.session, 0) + limit
-        yield Proposal(command_pb2.Command(lease_many=many), likely, partial(self._deliver, group, [*shares], likely))
+        return Proposal(command_pb2.Command(lease_many=many), likely, partial(self._deliver, group, [*shares], likely))
 
     def _add_share(self, many: command_pb2.LeaseMany, stream: Stream, limit: int) -> command_pb2.LeaseShare:
         self._placement.planned[stream.session] = limit
@@ -674,13 +661,13 @@ class LeasePlanner:
         """Puts an open stream into its group. If the state lacks its handlers, registers those first."""
         handlers = self._machine.handlers_of(stream.session)
         lacks_names = stream.unnamed and (handlers.all_but or not handlers.has_all(stream.unnamed))
-        lacks_flag = stream.takes_large and not handlers.takes_large and self._registers_large
-        if lacks_names or lacks_flag or (stream.unnamed_pool and self._registers_pools):
+        lacks_flag = stream.takes_large and not handlers.takes_large
+        if lacks_names or lacks_flag or stream.unnamed_pool:
             self._leave_group(stream)
             self._name_handlers(stream)
             return
         stream.unnamed = frozenset()
-        if stream.pooled is None or stream.unnamed_pool:
+        if stream.pooled is None:
             self._join_group(stream, handlers)
             return
         for part, pooling in ((stream, POOLING_UNPOOLED), (stream.pooled, POOLING_POOLED)):
@@ -709,13 +696,10 @@ class LeasePlanner:
                 del self._groups[queue]
 
     def _name_handlers(self, stream: Stream) -> None:
-        registers_large, registers_pools = self._registers_large, self._registers_pools
-
         def on_result(result: Result) -> None:
             if isinstance(result, Done):
                 # If the state still lacks them, the session has ended, and no repeat would change that.
-                stream.unnamed, stream.takes_large = frozenset(), stream.takes_large and not registers_large
-                stream.unnamed_pool = None if registers_pools else stream.unnamed_pool
+                stream.unnamed, stream.takes_large, stream.unnamed_pool = frozenset(), False, None
             if stream.on_leased is not None:
                 self._place(stream)
             # Clearing the flag only now leaves a failed command to the next review, instead of a tight loop.
@@ -736,9 +720,7 @@ def has_large_payload(leased: Leased) -> bool:
 
 def leases_in(result: Result) -> Mapping[int, Leased]:
     """Returns the leases that a command has granted, by the position of their share."""
-    if isinstance(result, LeasedMany):
-        return result.leases
-    return {0: result} if isinstance(result, Leased) and result.executions else {}
+    return result.leases if isinstance(result, LeasedMany) else {}
 
 
 def _ignore(_result: Result) -> None:

@@ -50,11 +50,10 @@ def merge(operation: str, waiting: Sequence[Proposal], propose_alone: Callable[[
     if len(waiting) == 1:
         yield waiting[0]
         return
-    alike: dict[tuple[int, int], list[Proposal]] = {}
+    # The restriction to a session applies to a whole command. Usually it is 0.
+    alike: dict[int, list[Proposal]] = {}
     for one in waiting:
-        # These fields apply to a whole command. Usually both are 0.
-        started_ms = one.command.started.started_ms if operation == "started" else 0
-        alike.setdefault((one.command.session, started_ms), []).append(one)
+        alike.setdefault(one.command.session, []).append(one)
     for proposals in alike.values():
         for part, serialized in _within_bounds(proposals, operation):
             if len(part) == 1:

@@ -1,8 +1,6 @@
 """The leader's background loop for retention: proposes Reclaim, slowly enough not to delay other work.
 
-Each Reclaim is one *slice*. From level 4 on, the expiry index says when something is due for removal, and the loop
-proposes only then. Levels 1 to 3 have no such index. They scan all tables in repeated *passes* of many slices, and slow
-down while they find nothing.
+Each Reclaim is one *slice*. The expiry index says when something is due for removal, and the loop proposes only then.
 
 On a busy node, a command waits for a whole round, and one slice for each round would fall behind. So the loop proposes
 several at once, in proportion to the executions that have fired meanwhile. While the node is overloaded, it goes back
@@ -26,9 +24,8 @@ logger = logging.getLogger(__name__)
 
 # The most rows that one slice scans, so that it applies in a few milliseconds.
 LIMIT = 1_000
-# The pauses between two slices of a pass, after a slice that removed rows and after one that did not.
+# The pause after a slice that has left something due.
 REMOVING_WAIT_S = 0.05
-SCANNING_WAIT_S = 0.25
 # Each slice that removes more rows than this halves the pause, down to LEAST_WAIT_S, so that removal keeps up and the
 # disk does not fill: ten thousand one-offs a second leave twenty thousand rows, counting their request ids. The
 # threshold is half of LIMIT, because a slice also scans rows that it keeps.
@@ -43,11 +40,8 @@ EXAMINED_PER_FIRED, MOST_SLICES = 2, 16
 YIELD_MS = 300_000
 # Removals are logged at most this often.
 LOG_EVERY_S = 60.0
-# The pause between two passes. It doubles after each pass that removed nothing, up to LONGEST_PASS_WAIT_S.
-PASS_WAIT_S = 10.0
 # The pause after the loop has found that no Reclaim is due.
 IDLE_WAIT_S = 2.0
-LONGEST_PASS_WAIT_S = 320.0
 # The pause after a slice that failed.
 FAILED_WAIT_S = 1.0
 
@@ -76,11 +70,8 @@ class ReclaimLoop:
         self._lag_ms: int | None = None
         # The monotonic time at which the current pause ends.
         self._not_before_s = 0.0
-        # The current pause after a slice that removed rows.
+        # The current pause after a slice that has left something due.
         self._removing_wait_s = REMOVING_WAIT_S
-        # The current pause between two passes.
-        self._pass_wait_s = PASS_WAIT_S
-        self._removed_in_pass = 0
         # The removed rows that have not been logged yet, and the monotonic time from which they may be.
         self._unlogged_rows, self._log_at_s = 0, 0.0
         # Whether the dead letters exceeded their quota at the last check, so that the warning is logged only once.
@@ -141,17 +132,7 @@ class ReclaimLoop:
             self._removing_wait_s = max(self._removing_wait_s / 2, LEAST_WAIT_S)
         else:
             self._removing_wait_s = min(self._removing_wait_s * 2, REMOVING_WAIT_S)
-        if result.lag_ms is not None:
-            return IDLE_WAIT_S if result.done else self._removing_wait_s
-        self._removed_in_pass += result.removed
-        if not result.done:
-            return self._removing_wait_s if result.removed else SCANNING_WAIT_S
-        if self._removed_in_pass:
-            self._pass_wait_s = PASS_WAIT_S
-        else:
-            self._pass_wait_s = min(2 * self._pass_wait_s, LONGEST_PASS_WAIT_S)
-        self._removed_in_pass = 0
-        return self._pass_wait_s
+        return IDLE_WAIT_S if result.done else self._removing_wait_s
 
     def _watch_dead_letters(self) -> None:
         quota = self._settings.dead_letter_quota

@@ -21,7 +21,7 @@ from raftsched.model.schedule import EXTEND_TICKS, MIN_TICKS, TickBatch, more_ti
 from raftsched.model.tick_range import TickRange
 from raftsched.model.zones import TZDATA, ZoneData
 from raftsched.raft.ports import Clock
-from raftsched.state.memory.ticks import LONGEST_LOOKBACK, ScheduleNeed
+from raftsched.state.memory.ticks import ScheduleNeed
 from raftsched.state.results import Result
 from raftsched.state.rules.occurrences.calendars import cron_schedule, tick_rules
 from raftsched.store.meta import meta_rows
@@ -186,16 +186,14 @@ class TickLoop:
             return _Jump(after_ms)
         passed = TickRange(schedule, after_ms, until_ms, self._zones)
         self._candidates += passed.cost
-        is_level_4 = True
-        lookback = need.lookback if is_level_4 else LONGEST_LOOKBACK
         # The table also gets the newest tick that no job can run, because the range of ticks that a job records as
         # skipped ends there.
-        old = passed.count_until(until_ms - lookback.jitter_ms) - lookback.ticks - 1
+        old = passed.count_until(until_ms - need.lookback.jitter_ms) - need.lookback.ticks - 1
         wanted = len(passed) + TICKS_AFTER_JUMP + (len(passed) - passed.count_until(until_ms - MINUTE_MS))
         if old <= 1:
             return _Jump(after_ms, min(wanted, EXTEND_TICKS))
-        jump = _Jump(passed[old] - SECOND_MS, min(wanted - old, EXTEND_TICKS), old)
-        return jump._replace(omitted=old - 1, before_omitted_ms=passed[0]) if is_level_4 else jump
+        count = min(wanted - old, EXTEND_TICKS)
+        return _Jump(passed[old] - SECOND_MS, count, omitted=old - 1, before_omitted_ms=passed[0])
 
     def _margin_ms(self) -> int:
         """Returns how far in the future the first replaced tick must be.

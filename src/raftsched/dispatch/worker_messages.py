@@ -94,7 +94,9 @@ def lease_message(
             added = add(node=upstream.node, job_id=upstream.job, execution_id=upstream.execution, state=upstream.state)
             if upstream.error or upstream.error_class:
                 added.error, added.error_class = upstream.error, upstream.error_class
-    batch.has_journals = leased.journal_entries is not None
+    # A worker may use each of these features only if the lease announces it.
+    batch.has_journals = batch.allows_large_results = batch.allows_large_steps = True
+    batch.keeps_long_output = batch.allows_start_claims = True
     if leased.journal_entries:
         batch.journal_entries.update(leased.journal_entries)
     for execution, row in leased.progress.items():
@@ -112,10 +114,10 @@ def _encode_tenant(tenant: str) -> bytes:
     return worker_pb2.JobKind(tenant=tenant).SerializeToString()
 
 
-def ack_commands(ack: worker_pb2.Ack, max_bytes: int = RESULT_MAX_BYTES) -> list[tuple[command_pb2.Command, int]]:
+def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
     """Returns the commands for an Ack message. Raises ProtocolViolation, which names the invalid field.
 
-    An execution whose result has more than `max_bytes` fails permanently, and the others succeed.
+    An execution whose result has more than RESULT_MAX_BYTES fails permanently, and the others succeed.
     """
     _check_items(len(ack.leases), "ack.leases")
     command = command_pb2.Command()
@@ -126,8 +128,8 @@ def ack_commands(ack: worker_pb2.Ack, max_bytes: int = RESULT_MAX_BYTES) -> list
         ids, started_ms, ended_ms, results, encodings = _checked_columns(completed, number)
         items = _check_items(items + len(ids), "ack.leases")
         size_bytes = sum(map(len, results))
-        if size_bytes > max_bytes and max(map(len, results)) > max_bytes:
-            fitting = _without_too_large(completed, too_large, max_bytes)
+        if size_bytes > RESULT_MAX_BYTES and max(map(len, results)) > RESULT_MAX_BYTES:
+            fitting = _without_too_large(completed, too_large)
             ids, started_ms, ended_ms, results, encodings = _checked_columns(fitting, number)
             size_bytes = sum(map(len, results))
         result_bytes += size_bytes
@@ -178,14 +180,12 @@ def _packed_encodings(encodings: Sequence[int]) -> bytes:
     )
 
 
-def _without_too_large(
-    completed: worker_pb2.Completed, too_large: worker_pb2.Fail, max_bytes: int
-) -> worker_pb2.Completed:
+def _without_too_large(completed: worker_pb2.Completed, too_large: worker_pb2.Fail) -> worker_pb2.Completed:
     """Returns the executions whose results fit, and adds a failure to `too_large` for each other one."""
     fitting = worker_pb2.Completed(token=completed.token)
     columns = (completed.execution_ids, completed.started_ms, completed.ended_ms, completed.results)
     for at, (execution, started_ms, ended_ms, result) in enumerate(zip(*columns, strict=True)):
-        if len(result) <= max_bytes:
+        if len(result) <= RESULT_MAX_BYTES:
             fitting.execution_ids.append(execution)
             fitting.started_ms.append(started_ms)
             fitting.ended_ms.append(ended_ms)
@@ -197,8 +197,8 @@ def _without_too_large(
                 execution_id=execution,
                 started_ms=started_ms,
                 ended_ms=ended_ms,
-                error=f"the handler returned {len(result):,} bytes; at most {max_bytes:,} are allowed: store it"
-                " elsewhere, and return its location",
+                error=f"the handler returned {len(result):,} bytes; at most {RESULT_MAX_BYTES:,} are allowed: store"
+                " it elsewhere, and return its location",
                 error_class=RESULT_TOO_LARGE,
                 permanent=True,
             )
@@ -393,7 +393,7 @@ def started_command(started: worker_pb2.Started) -> tuple[command_pb2.Command, i
         raise ProtocolViolation(_NO_TIME, field="started.started_ms")
     items = _checked_items(started.leases, "started.leases")
     command = command_pb2.Command()
-    # Commands can be merged only if their own times are equal. Each lease block therefore has the time instead.
+    # Each lease block has the time, and not the command, so that commands can be merged.
     command.started.SetInParent()
     for lease in started.leases:
         command.started.blocks.add(

@@ -41,7 +41,7 @@ from raftsched.model.errors import (
     TooManyRequests,
     WrongCluster,
 )
-from raftsched.model.limits import RESULT_MAX_BYTES, SMALL_PAYLOAD_MAX_BYTES
+from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.state.machine import Machine
 from raftsched.state.queries.executions import is_dead_letter_of
 from raftsched.state.results import Acknowledged, Leased, Rejected, Renewed, Result, SessionOpened, StartsClaimed
@@ -113,9 +113,6 @@ class StreamCore(Protocol):
 
     @property
     def rounds(self) -> Rounds: ...
-
-    @property
-    def level(self) -> int: ...
 
     @property
     def machine(self) -> Machine: ...
@@ -201,7 +198,7 @@ class WorkerStream:
         # The job settings that the worker knows, with their indexes. It is None exactly if the worker uses no
         # exchanges.
         self._known_settings: dict[bytes, int] | None = None
-        # Every renewal repeats these fields of the Hello, because a session from before level 6 has not stored them.
+        # Every renewal repeats these fields of the Hello, which the row of a session from an earlier release may lack.
         self._claims_starts, self._run_grace_ms = False, 0
         self._is_standby = False
         # The lease and the Ack that travel in fragments, if the worker uses those.
@@ -349,7 +346,7 @@ class WorkerStream:
         return row is not None and all(queue in queues or grants.allows_queue(grant, queue) for queue in row.queues)
 
     async def _adopt(self, session: int, queues: Sequence[str], until_ms: float) -> None:
-        """Restricts a session that has no namespace to that of this stream's grant. Below level 4 it does nothing."""
+        """Restricts a session that has no namespace to that of this stream's grant."""
         if (grant := self._grant) is None or not grant.namespace:
             return
         machine = self._core.machine
@@ -362,7 +359,7 @@ class WorkerStream:
             raise result.error
 
     async def _set_queues(self, session: int, queues: Sequence[str]) -> None:
-        """Stores the queues of a later Hello, if they have changed. Below level 5, a session keeps its first queues."""
+        """Stores the queues of a later Hello, if they have changed."""
         row = self._core.machine.sessions.get(session)
         if row is None or set(row.queues) == set(queues):
             return
@@ -447,7 +444,7 @@ class WorkerStream:
         elif kind == "started":
             self._started(message.started)
         elif kind == "claim_starts":
-            self._claim(message.claim_starts)
+            self._submit_results([claim_command(self.session, message.claim_starts)], message.claim_starts.sequence)
         elif kind == "release":
             self._submit_release(*release_command(message.release))
         elif kind == "cancel_answer":
@@ -478,7 +475,7 @@ class WorkerStream:
         if (newest := max([one.token for one in ack.leases[:]], default=0)) in reversed(self._tokens):
             self._pace.reported_token = newest
         notes = note_commands(ack.notes, "ack.notes")
-        ends = ack_commands(ack, RESULT_MAX_BYTES) if ack.leases or not notes else []
+        ends = ack_commands(ack) if ack.leases or not notes else []
         self._submit_results(notes + ends, ack.sequence, is_uploaded=is_uploaded)
         if execution_log.isEnabledFor(logging.DEBUG):
             for completed in ack.leases:
@@ -492,9 +489,6 @@ class WorkerStream:
         watched = fail.failures if fail.wants_dead_letters else ()
         self._submit_results(notes + fail_commands(fail), fail.sequence, watched)
         self._hub.failure_log.add(self.session, self.worker, fail.failures)
-
-    def _claim(self, claims: worker_pb2.ClaimStarts) -> None:
-        self._submit_results([claim_command(self.session, claims)], claims.sequence)
 
     def _continue_upload(self, fragment: worker_pb2.Fragment) -> None:
         if self._upload is None:
@@ -735,10 +729,6 @@ class WorkerStream:
         """Receives a granted lease on the core thread, and passes it to the event loop for sending."""
         message, size_bytes = lease_message(leased, self._known_settings)
         batch = message.lease_batch
-        batch.allows_large_results = True
-        batch.keeps_long_output = True
-        batch.allows_start_claims = True
-        batch.allows_large_steps = True
         batch.is_pooled = is_pooled
         now_s = self._now_s()
         # A worker with exchanges soon reports on each lease through its home, with an outcome, a Started or a Release.

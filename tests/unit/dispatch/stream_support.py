@@ -1,6 +1,7 @@
 """A core, settings and a first message for tests of a worker's stream."""
 
 from collections.abc import Callable
+from typing import Any
 
 from raftsched.dispatch.rounds import Rounds
 from raftsched.dispatch.worker_hub import WorkerHub
@@ -26,6 +27,7 @@ class LoopOnlyCore:
 
     def __init__(self) -> None:
         self.views = Views(ready_by_queue={"default": 10})
+        self.machine: Any = self.views
         self.loop_submitted, self.clock = Submitted(), ManualClock()
         self.rounds = Rounds(
             machine=self.views,
@@ -36,7 +38,6 @@ class LoopOnlyCore:
         )
         self.submitted = Submitted()
         self.sessions = {7}
-        self.level = 1
         self.was_suspended = False
         # The argument `is_heartbeat` of each call of `post_for_round`.
         self.posts: list[bool] = []

@@ -5,7 +5,6 @@ from dataclasses import dataclass, field
 
 from raftsched.dispatch.ports import OnResult
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
 from raftsched.state.memory.ticks import SHORTEST_LOOKBACK, Lookback
@@ -47,7 +46,6 @@ class Views:
 
     applied_index: int = 1
     now_ms: int = 0
-    level: int = levels.HIGHEST
     rewind: RewindRow = field(default_factory=RewindRow)
     ready_by_queue: dict[str, int] = field(default_factory=dict)
     shard_owners: tuple[int, ...] = (1,) * 32

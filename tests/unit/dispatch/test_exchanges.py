@@ -6,7 +6,7 @@ import pytest
 
 from raftsched.dispatch import worker_messages
 from raftsched.model.errors import ProtocolViolation
-from raftsched.state.results import Acknowledged, Leased, Renewed
+from raftsched.state.results import Acknowledged, Leased, LeasedMany, Renewed
 from raftsched.v1.worker_pb2 import JobKind, WorkerMessage
 from tests.unit.dispatch.stream_support import Setup, hello
 
@@ -23,7 +23,7 @@ async def test_the_responses_of_a_round_share_a_message_if_the_worker_understand
     assert setup.core.loop_submitted.commands[0].lease_many.shares[0].prefetch == 1
     setup.core.submitted.resolve(Acknowledged([]))
     setup.core.submitted.resolve(Renewed([]))
-    setup.core.loop_submitted.resolve(Leased(7, 9, [1], bytes(8), [0], [1], [1]))
+    setup.core.loop_submitted.resolve(LeasedMany({0: Leased(7, 9, [1], bytes(8), [0], [1], [1])}))
     setup.core.rounds.pacing.interval_ms = 40
     setup.hub.session_ended(7, "over")
     assert (await setup.stream.next_message()).welcome.uses_exchanges == uses_exchanges

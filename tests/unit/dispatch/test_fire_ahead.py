@@ -142,10 +142,9 @@ def test_a_long_read_past_a_backlog_fires_the_rows_behind_it_in_order_and_in_bou
     assert b"".join(named) == b"".join(keys.due(job, START_MS + 1_000) for job in jobs)
 
 
-@pytest.mark.parametrize("level", [2, 3])
 @pytest.mark.parametrize("other", [{"handler": "other"}, {"concurrency_key": "db", "concurrency_limit": 1}])
-def test_another_lane_of_the_same_tenant_gets_past_a_backlog(tmp_path: Path, level: int, other: dict[str, Any]) -> None:
-    node = Node(tmp_path / "state", level=level)
+def test_another_lane_of_the_same_tenant_gets_past_a_backlog(tmp_path: Path, other: dict[str, Any]) -> None:
+    node = Node(tmp_path / "state")
     node.create(2_000, due_ms=START_MS)
     (job,) = node.create(due_ms=START_MS + 1_000, **other)
     looped = LoopedMachine(node)

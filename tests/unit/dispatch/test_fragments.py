@@ -5,7 +5,7 @@ import pytest
 from raftsched.dispatch import fragments
 from raftsched.dispatch.fragments import MAX_UPLOAD_BYTES, SMALLEST_BYTES, UPLOAD_BUDGET_BYTES, Upload, UploadBudget
 from raftsched.model.errors import ProtocolViolation
-from raftsched.state.results import Leased
+from raftsched.state.results import Leased, LeasedMany
 from raftsched.v1.worker_pb2 import Fragment, FragmentReceipt, Hello, ServerMessage, WorkerMessage
 from tests.unit.dispatch.stream_support import Setup
 from tests.waiting import eventually
@@ -55,7 +55,9 @@ async def test_a_lease_whose_stream_ends_between_fragments_is_released() -> None
     await setup.stream.hello(WorkerMessage(hello=Hello(worker="w", queues=["default"], uses_fragments=True)))
     await setup.stream.handle(WorkerMessage(credit={"total": 5}))
     setup.core.plan()
-    setup.core.loop_submitted.resolve(Leased(7, 99, [1], bytes(8), [0], [1], [1], payloads=[bytes(1 << 20)]))
+    setup.core.loop_submitted.resolve(
+        LeasedMany({0: Leased(7, 99, [1], bytes(8), [0], [1], [1], payloads=[bytes(1 << 20)])})
+    )
     assert setup.sent()[-1].fragment.token == 99
     assert not setup.core.rounds.planner.plan()
     setup.stream.closed()

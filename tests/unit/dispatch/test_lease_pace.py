@@ -6,7 +6,7 @@ from collections import deque
 import pytest
 
 from raftsched.dispatch.lease_pace import SMALLEST_ALLOWANCE_BYTES, UNPACED_BYTES_LIMIT, LeasePace
-from raftsched.state.results import Leased
+from raftsched.state.results import Leased, LeasedMany
 from raftsched.v1 import worker_pb2
 from tests.unit.dispatch.stream_support import Setup, hello
 
@@ -51,7 +51,7 @@ async def test_only_a_worker_that_sends_receipts_is_waited_for(sends_receipts: b
     setup.core.plan()
     limit = submitted.commands[0].lease_many.shares[0].bytes_limit
     assert limit == (SMALLEST_ALLOWANCE_BYTES if sends_receipts else UNPACED_BYTES_LIMIT)
-    submitted.resolve(Leased(7, 9, [1], bytes(8), [0], [1], [1], payloads=[bytes(100_000)]))
+    submitted.resolve(LeasedMany({0: Leased(7, 9, [1], bytes(8), [0], [1], [1], payloads=[bytes(100_000)])}))
     assert setup.sent()[-1].lease_batch.wants_receipt is sends_receipts
     setup.core.plan()
     assert bool(submitted.waiting) is not sends_receipts
@@ -108,7 +108,7 @@ async def test_an_ack_confirms_only_a_batch_of_its_own_stream(token: int, report
     await setup.stream.hello(hello())
     await setup.stream.handle(worker_pb2.WorkerMessage(credit=worker_pb2.Credit(total=10)))
     setup.core.plan()
-    setup.core.loop_submitted.resolve(Leased(7, 9, [1], bytes(8), [0], [1], [1]))
+    setup.core.loop_submitted.resolve(LeasedMany({0: Leased(7, 9, [1], bytes(8), [0], [1], [1])}))
     completed = worker_pb2.Completed(token=token, execution_ids=[1], started_ms=[1], ended_ms=[2])
     await setup.stream.handle(worker_pb2.WorkerMessage(ack=worker_pb2.Ack(sequence=1, leases=[completed])))
     assert setup.stream._pace.reported_token == reported

@@ -5,9 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from raftsched.dispatch.earlier.rounds import plan_for_level
 from raftsched.dispatch.lease_planner import (
-    COMMANDS_AT_ONCE,
     EMPTY_WAIT_S,
     MAX_FREE_CREDIT,
     REFILL_WAIT_S,
@@ -86,7 +84,7 @@ def test_credit_is_a_running_total_so_repeating_it_grants_nothing() -> None:
     setup = Setup()
     setup.planner.credit(1, 10)
     setup.poll()
-    setup.submitted.resolve(leased(10))
+    setup.submitted.resolve(LeasedMany({0: leased(10)}))
     setup.planner.credit(1, 10)
     setup.planner.credit(1, 5)
     setup.poll()
@@ -101,7 +99,7 @@ def test_withdrawn_credit_is_not_leased_until_it_is_granted_again() -> None:
     setup.planner.credit(1, 10)
     setup.poll()
     setup.planner.credit(1, 0, withdraw=True)
-    setup.submitted.resolve(leased(4))
+    setup.submitted.resolve(LeasedMany({0: leased(4)}))
     setup.poll()
     assert (setup.limits(), setup.granted) == ([10], [leased(4)])
     setup.planner.credit(1, 5)
@@ -113,7 +111,7 @@ def test_credit_that_a_lease_did_not_use_remains() -> None:
     setup = Setup()
     setup.planner.credit(1, 10)
     setup.poll()
-    setup.submitted.resolve(leased(4))
+    setup.submitted.resolve(LeasedMany({0: leased(4)}))
     setup.poll()
     assert setup.limits() == [10, 6]
 
@@ -123,7 +121,7 @@ def test_a_large_credit_is_leased_in_parts() -> None:
     setup.planner.credit(1, 10 * LEASE_LIMIT)
     setup.poll()
     assert setup.limits() == [LEASE_LIMIT]
-    setup.submitted.resolve(leased(LEASE_LIMIT))
+    setup.submitted.resolve(LeasedMany({0: leased(LEASE_LIMIT)}))
     setup.poll()
     assert setup.limits() == [LEASE_LIMIT, LEASE_LIMIT]
 
@@ -132,7 +130,7 @@ def test_grants_reach_their_stream() -> None:
     setup = Setup()
     setup.planner.credit(1, 3)
     setup.poll()
-    setup.submitted.resolve(leased(3))
+    setup.submitted.resolve(LeasedMany({0: leased(3)}))
     assert setup.granted == [leased(3)]
 
 
@@ -141,7 +139,7 @@ def test_a_grant_for_a_closed_stream_is_released() -> None:
     setup.planner.credit(1, 2)
     setup.poll()
     setup.planner.close(1)
-    setup.submitted.resolve(leased(2, token=77))
+    setup.submitted.resolve(LeasedMany({0: leased(2, token=77)}))
     assert setup.granted == []
     (block,) = setup.submitted.commands[1].release.blocks
     assert block.token == 77
@@ -152,7 +150,7 @@ def test_after_an_empty_grant_it_waits_a_moment_instead_of_spinning() -> None:
     setup = Setup()
     setup.planner.credit(1, 5)
     setup.poll()
-    setup.submitted.resolve(leased(0))
+    setup.submitted.resolve(LeasedMany({}))
     wait_s = setup.poll()
     assert wait_s is not None
     assert 0 < wait_s <= EMPTY_WAIT_S
@@ -193,7 +191,7 @@ def test_the_weight_of_a_node_does_not_grow_with_what_its_workers_have_done() ->
     for total in range(10, 1_000, 10):
         setup.planner.credit(1, total)
         setup.poll()
-        setup.submitted.resolve(leased(10))
+        setup.submitted.resolve(LeasedMany({0: leased(10)}))
     assert setup.planner.capacity == 10
 
 
@@ -227,7 +225,7 @@ def test_a_node_backs_off_after_another_node_wins_a_refill() -> None:
     setup.planner.credit(1, 5)
     setup.poll()
     setup.another_node_leases_the_refill()
-    setup.submitted.resolve(leased(0))
+    setup.submitted.resolve(LeasedMany({}))
     assert setup.poll() == pytest.approx(REFILL_WAIT_S)
     # Executions that become leasable meanwhile do not wait for the backoff.
     setup.views.leasable_by_queue = {"default": 1}
@@ -254,7 +252,7 @@ def test_the_order_of_a_streams_queues_rotates() -> None:
     setup.planner.credit(2, 100)
     for _ in range(3):
         setup.poll()
-        setup.submitted.resolve(leased(10))
+        setup.submitted.resolve(LeasedMany({0: leased(10)}))
     first = [command.lease_many.queues[0] for command in setup.submitted.commands]
     assert first == ["busy", "mail", "busy"]
 
@@ -315,28 +313,17 @@ def fleet(ready: int, credits_and_prefetches: list[tuple[int, int]]) -> Setup:
     return setup
 
 
-def test_at_level_5_one_command_asks_for_streams_until_their_free_slots_suffice() -> None:
-    setup = fleet(12, [(30, 30), (10, 2), (8, 0), (9, 0)])
-    plan_for_level(setup.planner, 5)
-    setup.poll()
-    (command,) = setup.submitted.commands
-    assert [(one.limit, one.prefetch) for one in command.lease_many.shares] == [(30, 30), (10, 2), (8, 0)]
-
-
-@pytest.mark.parametrize(
-    ("level", "credit", "served"), [(6, 1, STREAMS_AT_ONCE), (6, 30, LEASE_LIMIT // 30), (4, 30, COMMANDS_AT_ONCE)]
-)
-def test_a_round_is_bounded_and_those_left_out_come_next(level: int, credit: int, served: int) -> None:
+@pytest.mark.parametrize(("credit", "served"), [(1, STREAMS_AT_ONCE), (30, LEASE_LIMIT // 30)])
+def test_a_round_is_bounded_and_those_left_out_come_next(credit: int, served: int) -> None:
     setup = fleet(100_000, [(credit, 0)] * (served + 5))
-    plan_for_level(setup.planner, level)
     began_s = setup.clock.now_s
     first = setup.planner.plan()
-    assert sum(len(one.command.lease_many.shares) or 1 for one in first) == served
+    assert sum(len(one.command.lease_many.shares) for one in first) == served
     for proposal in first:
         proposal.on_result(LeasedMany(dict.fromkeys(range(served), leased(credit))))
     setup.clock.now_s += 0.5
     command = setup.planner.plan()[0].command
-    assert (command.lease.session or command.lease_many.shares[0].session) == 2 + served
+    assert command.lease_many.shares[0].session == 2 + served
     assert setup.planner.awaited_since_s == began_s
 
 

@@ -11,7 +11,6 @@ import pytest
 from raftsched.dispatch.lingering import LINGER_S, REST_S
 from raftsched.dispatch.rounds import Rounds
 from raftsched.internal.v1.command_pb2 import Command, PutLimit
-from raftsched.model import levels
 from raftsched.node.awaited_outcomes import EXPECTED_FOR_S, AwaitedOutcomes
 from raftsched.node.reports import SILENT_AFTER_S
 from raftsched.store import id_columns
@@ -57,8 +56,8 @@ class LightLoad(Setup):
 
 
 @pytest.fixture
-def load(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[LightLoad]:
-    node = Node(tmp_path, level=getattr(request, "param", levels.HIGHEST))
+def load(tmp_path: Path) -> Iterator[LightLoad]:
+    node = Node(tmp_path)
     with closing(node.machine):
         yield LightLoad(node)
 
@@ -151,8 +150,3 @@ def test_calls_are_expected_for_a_while_and_the_peers_hear_of_the_first(load: Li
     assert [awaited.exist(EXPECTED_FOR_S), awaited.exist(EXPECTED_FOR_S + 1)] == [True, False]
     awaited.note_peer_expects_calls(100.0)
     assert [awaited.exist(101.0), awaited.expects_calls(101.0), awaited.exist(100 + SILENT_AFTER_S)] == [1, 0, 0]
-
-
-@pytest.mark.parametrize("load", [levels.LEVEL_6], indirect=True)
-def test_nodes_of_0_6_do_not_report_their_calls_so_no_success_waits_beside_them(load: LightLoad) -> None:
-    assert load.awaited.exist(0.0)

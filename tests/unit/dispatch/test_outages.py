@@ -1,7 +1,7 @@
 """The tick loop and the state machine together jump over an outage, and account for every tick of it."""
 
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
@@ -9,10 +9,8 @@ import pytest
 
 from raftsched.dispatch.tick_loop import TickLoop
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import CalendarInUse
-from raftsched.model.limits import CATCH_UP_MAX, HOUR_MS
-from raftsched.state.memory.ticks import LONGEST_LOOKBACK, Lookback
+from raftsched.model.limits import HOUR_MS
 from raftsched.state.results import Done, JobsCreated
 from raftsched.store.meta import meta_keys
 from raftsched.v1 import job_pb2
@@ -21,6 +19,7 @@ from tests.unit.dispatch.support import ManualClock, Submitted
 from tests.unit.state.support import calendars
 from tests.unit.state.support.graphs import ALL_DONE, Graph
 from tests.unit.state.support.machines import MINUTE_MS, Node, create_command, minute, minutely
+from tests.unit.state.support.sealed import SealedNode
 from tests.unit.state.support.updates import etag, times, update
 
 # In minutes, like all times here.
@@ -181,24 +180,21 @@ def test_a_job_that_is_created_and_paused_after_an_outage_counts_from_its_own_fi
     assert node.skipped(job) == [skip(MONTH + 1, 2 * MONTH + 10, SKIP_REASON_PAUSED)]
 
 
-@pytest.mark.parametrize("since", ["creation", "update", "rise", "never"])
+@pytest.mark.parametrize("since", ["creation", "update", "never"])
 def test_a_join_runs_only_for_the_ticks_that_its_roots_have_in_common(tmp_path: Path, since: str) -> None:
-    node = Node(tmp_path, level=levels.LEVEL_3 if since == "rise" else levels.HIGHEST)
+    node = Node(tmp_path)
     with closing(node.machine):
         world = Graph(node)
         rarely = create_command(ticks_ms=[minute(10)])
         schedule = command_pb2.Schedule(expression="*/10 * * * *", time_zone="UTC")
         rarely.schedules[0].schedule = schedule.SerializeToString()
         (eager,) = create(node, ticks_ms=minutely(4), **ALL, catch_up_limit=60)
-        is_rare = since in ("creation", "rise")
+        is_rare = since == "creation"
         (lazy,) = node.want(JobsCreated, rarely).job_ids if is_rare else create(node, ticks_ms=minutely(4))
         (step,) = world.create([[]], outside={0: [lazy]})
         (join,) = world.create([[]], outside={0: [eager, step]}, rules={0: ALL_DONE})
         if since == "update":
             node.do(command_pb2.UpdateJob(job=lazy, etag=etag(node, lazy), settings=rarely, changes_schedule=True))
-        if since == "rise":
-            node.do(command_pb2.SetLevel(level=levels.LEVEL_4))
-            node.tick()
         come_back(node, 500)
         replicated = catch_up(node)
         world.run_all()
@@ -217,49 +213,32 @@ def test_a_jump_from_before_a_rewind_is_ignored(node: Node) -> None:
     assert len(node.table("ticks")) == 64
 
 
-def test_jobs_of_an_earlier_level_keep_all_ticks_until_they_are_scanned(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=levels.LEVEL_3)
-    with closing(node.machine):
-        create(node, ticks_ms=minutely(64), jitter_ms=7)
-        create(node, ticks_ms=minutely(64), **ALL, catch_up_limit=5)
+def test_jobs_of_an_earlier_level_lose_no_tick_of_an_outage(tmp_path: Path) -> None:
+    earlier = SealedNode(tmp_path, level=3)
+    (old,) = create(earlier, ticks_ms=minutely(64))
+    come_back(earlier, 2_000)
+    (new,) = create(earlier, ticks_ms=minutely(64, first=2_000))
+    with earlier.converted() as node:
         come_back(node, MONTH)
-        (command,) = proposed(node)
-        first = MONTH - 60 - CATCH_UP_MAX
-        assert (command.before_omitted_ms, command.omitted, command.ticks_ms[0]) == (0, first - 65, minute(first))
-        node.do(command_pb2.SetLevel(level=levels.LEVEL_4))
-        for lookback in (LONGEST_LOOKBACK, Lookback(5, 7)):
-            node.tick(limit=1)
-            assert node.machine.schedules_to_extend(node.now_ms)[0].lookback == lookback
-
-
-@pytest.mark.parametrize("is_scanned", [True, False])
-def test_a_job_that_an_earlier_level_created_between_outages_loses_no_tick(tmp_path: Path, is_scanned: bool) -> None:
-    node = Node(tmp_path, level=levels.LEVEL_3)
-    with closing(node.machine):
-        (old,) = create(node, ticks_ms=minutely(64))
-        come_back(node, 2_000)
-        (new,) = create(node, ticks_ms=minutely(64, first=2_000))
-        node.do(command_pb2.SetLevel(level=levels.LEVEL_4))
-        come_back(node, MONTH)
-        if not is_scanned:
-            node.do(*proposed(node))
         node.tick()
         assert catch_up(node) < 100
         assert (node.skipped(old), node.skipped(new)) == ([skip(1, MONTH - 1)], [skip(2_001, MONTH - 1)])
 
 
-@pytest.mark.parametrize("level", [levels.LEVEL_3, levels.LEVEL_4])
-def test_pauses_and_cancels_between_outages_are_exact_across_the_rise(tmp_path: Path, level: int) -> None:
-    node = Node(tmp_path, level=level)
-    with closing(node.machine):
-        (paused,) = create(node, ticks_ms=minutely(64))
-        come_back(node, 2_000)
-        (cancelled,) = create(node, ticks_ms=minutely(64, first=2_000))
-        come_back(node, 5_000)
-        node.do(command_pb2.PauseJob(job=paused))
-        come_back(node, 8_000)
-        node.do(command_pb2.ResumeJob(job=paused))
-        node.do(command_pb2.SetLevel(level=levels.LEVEL_4))
+@pytest.mark.parametrize("is_converted", [True, False])
+def test_pauses_and_cancels_between_outages_are_exact(tmp_path: Path, is_converted: bool) -> None:
+    first = SealedNode(tmp_path, level=3) if is_converted else Node(tmp_path)
+    (paused,) = create(first, ticks_ms=minutely(64))
+    come_back(first, 2_000)
+    (cancelled,) = create(first, ticks_ms=minutely(64, first=2_000))
+    come_back(first, 5_000)
+    first.do(command_pb2.PauseJob(job=paused))
+    come_back(first, 8_000)
+    first.do(command_pb2.ResumeJob(job=paused))
+    with ExitStack() as stack:
+        node = stack.enter_context(first.converted()) if isinstance(first, SealedNode) else first
+        if not is_converted:
+            stack.callback(node.machine.close)
         come_back(node, MONTH)
         node.do(command_pb2.CancelJob(job=cancelled))
         node.tick()

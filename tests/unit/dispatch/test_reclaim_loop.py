@@ -9,12 +9,9 @@ from raftsched.dispatch.reclaim_loop import (
     FAILED_WAIT_S,
     IDLE_WAIT_S,
     LIMIT,
-    LONGEST_PASS_WAIT_S,
     MOST_LAG_MS,
     MOST_SLICES,
-    PASS_WAIT_S,
     REMOVING_WAIT_S,
-    SCANNING_WAIT_S,
     YIELD_MS,
     ReclaimLoop,
 )
@@ -34,7 +31,7 @@ class Bench:
     def poll(self) -> float | None:
         return self.loop.poll(self.clock.now_s)
 
-    def resolve(self, removed: int, *, done: bool = False, lag_ms: int | None = None) -> float | None:
+    def resolve(self, removed: int, *, done: bool = False, lag_ms: int) -> float | None:
         """Returns the pause after the next step has had this result."""
         assert self.poll() is None
         self.submitted.resolve(Reclaimed(removed, done, lag_ms))
@@ -60,18 +57,6 @@ def test_there_is_one_step_at_a_time() -> None:
     assert bench.submitted.kinds() == ["reclaim"]
 
 
-def test_steps_that_remove_come_faster_and_passes_that_find_nothing_more_rarely() -> None:
-    bench = Bench()
-    assert bench.resolve(5) == pytest.approx(REMOVING_WAIT_S)
-    assert bench.resolve(0) == pytest.approx(SCANNING_WAIT_S)
-    assert bench.resolve(0, done=True) == pytest.approx(PASS_WAIT_S)
-    assert bench.resolve(0, done=True) == pytest.approx(2 * PASS_WAIT_S)
-    for _ in range(5):
-        wait_s = bench.resolve(0, done=True)
-    assert wait_s == pytest.approx(LONGEST_PASS_WAIT_S)
-    assert bench.resolve(1, done=True) == pytest.approx(PASS_WAIT_S)
-
-
 def test_steps_speed_up_only_when_the_expiry_index_lags() -> None:
     bench = Bench()
     assert bench.resolve(0, lag_ms=MOST_LAG_MS) == pytest.approx(REMOVING_WAIT_S)
@@ -89,7 +74,7 @@ def test_removal_keeps_up_with_ten_thousand_one_offs_a_second() -> None:
         bench.poll()
         removed = min(int(old), bench.submitted.commands[-1].reclaim.limit)
         bench.clock.now_s += 0.02
-        bench.submitted.resolve(Reclaimed(removed, done=False))
+        bench.submitted.resolve(Reclaimed(removed, done=False, lag_ms=0))
         bench.clock.now_s += bench.poll() or 0.0
         old += 20_000 * (bench.clock.now_s - began_s) - removed
     assert old < 10_000

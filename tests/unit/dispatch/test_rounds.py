@@ -7,16 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.dispatch.earlier.reports import REPORTS
 from raftsched.dispatch.lease_planner import RETRIES_AT_ONCE
 from raftsched.dispatch.load import OVERLOADED_AFTER_S, REMEMBERED_S, Load
 from raftsched.dispatch.merging import MERGED_AT_ONCE
 from raftsched.dispatch.ports import Proposal
 from raftsched.dispatch.rounds import LONGEST_WAIT_S
 from raftsched.dispatch.urgency import urgency_of
-from raftsched.dispatch.worker_messages import release_command, renew_command
+from raftsched.dispatch.worker_messages import release_command, renew_command, started_command
 from raftsched.internal.v1.command_pb2 import Command
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.raft.command_queue import Urgency
 from raftsched.state.results import Acknowledged, JobsCreated, KeysChanged, Leased, Rejected, Result
@@ -29,8 +27,8 @@ from tests.unit.state.support.machines import QUEUE, Node, ack_command, create_c
 
 
 @pytest.fixture
-def setup(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Setup]:
-    node = Node(tmp_path, level=getattr(request, "param", levels.HIGHEST))
+def setup(tmp_path: Path) -> Iterator[Setup]:
+    node = Node(tmp_path)
     with closing(node.machine):
         yield Setup(node)
         node.check()
@@ -48,7 +46,7 @@ def outcome(result: Result) -> object:
     return type(result.error) if isinstance(result, Rejected) else result
 
 
-def any_command(rng: random.Random, leased: Leased, level: int) -> Command:
+def any_command(rng: random.Random, leased: Leased) -> Command:
     """Returns a command that may be stale, or name executions that another one names."""
     token, executions = leased.token + 1_000 * (rng.random() < 0.2), rng.sample(list(leased.executions), 2)
     leases = [{"token": token, "execution_ids": executions}]
@@ -58,20 +56,19 @@ def any_command(rng: random.Random, leased: Leased, level: int) -> Command:
         [
             Command(fail={"failures": [{"token": token, "execution": one, "error": "no"} for one in executions]}),
             Command(ack=ack_command(token, executions)),
-            REPORTS[level].started_command(worker_pb2.Started(leases=leases, started_ms=rng.randrange(1, 3)))[0],
+            started_command(worker_pb2.Started(leases=leases, started_ms=rng.randrange(1, 3)))[0],
             release_command(worker_pb2.Release(leases=leases))[0],
             Command(change_keys={"claims": claims, "completions": [key] * rng.randrange(3)}),
         ]
     )
 
 
-@pytest.mark.parametrize("level", [2, 3, 4, 5])
 @pytest.mark.parametrize("seed", seeds(1, 3))
-def test_merged_commands_have_the_results_of_single_ones(tmp_path: Path, seed: int, level: int) -> None:
-    rng, singly, merging = random.Random(seed), Node(tmp_path / "a", level=level), Node(tmp_path / "b", level=level)
+def test_merged_commands_have_the_results_of_single_ones(tmp_path: Path, seed: int) -> None:
+    rng, singly, merging = random.Random(seed), Node(tmp_path / "a"), Node(tmp_path / "b")
     with closing(singly.machine), closing(merging.machine):
         leases, _ = ([node.run(node.open_session(), 40) for _ in range(5)] for node in (singly, merging))
-        commands, setup = [any_command(rng, rng.choice(leases), level) for _ in range(60)], Setup(merging)
+        commands, setup = [any_command(rng, rng.choice(leases)) for _ in range(60)], Setup(merging)
         results = [setup.add(command, 2) for command in commands]
         assert len(setup.run()) < 20
         for at in sorted(range(60), key=lambda at: [*MERGED_AT_ONCE].index(commands[at].WhichOneof("op"))):
@@ -243,12 +240,11 @@ def test_a_limited_tenant_with_many_queues_causes_few_empty_leases_and_runs_in_e
     assert len({leased.session for leased in setup.granted}) == len(queues)
 
 
-@pytest.mark.parametrize(("setup", "fires"), [(5, ["fire"]), (6, [])], indirect=["setup"])
-def test_single_creates_are_written_fired_and_leased_by_one_round(setup: Setup, fires: list[str]) -> None:
+def test_single_creates_are_written_fired_and_leased_by_one_round(setup: Setup) -> None:
     setup.connect(5, 20)
     creates = [create_command(key=str(number), names=[f"n{number % 99}"]) for number in range(100)]
     results = [setup.add(Command(create_jobs=create)) for create in creates]
-    assert setup.run() == ["create_many", *fires, "lease_many"]
+    assert setup.run() == ["create_many", "lease_many"]
     assert [type(result) for (result,) in results] == [JobsCreated] * 99 + [Rejected]
     assert sum(len(leased.executions) for leased in setup.granted) == 99
 
@@ -304,9 +300,3 @@ def test_a_round_leases_less_after_a_slow_one(setup: Setup) -> None:
     for total in (4_000, 5_000):
         setup.run()
         assert total - 100 < sum(len(leased.executions) for leased in setup.granted) <= total
-
-
-def test_creates_are_not_merged_below_level_5(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=4)
-    with closing(node.machine):
-        assert not Setup(node).rounds.add(Proposal(Command(create_jobs=create_command(key="a")), 1, [].append))

@@ -8,7 +8,6 @@ import pytest
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.dispatch.worker_stream import WorkerStream
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.results import Result
 from raftsched.v1.access_pb2 import ROLE_WORKER, Grant
 from tests.unit.api.support import START_MS, LocalCore
@@ -19,25 +18,24 @@ class CoreWithState(LoopOnlyCore):
     def __init__(self, local: LocalCore) -> None:
         super().__init__()
         self._local = local
-        self.machine, self.level, self.sessions = local.machine, local.machine.level, set(local.machine.sessions)
+        self.machine, self.sessions = local.machine, set(local.machine.sessions)
 
     async def submit(self, command: command_pb2.Command, ops: int = 1, timeout_s: float = 10.0) -> Result:
         return await self._local.submit(command, ops, timeout_s)
 
 
 @pytest.mark.parametrize(
-    ("level", "until_ms", "queues", "joins"),
+    ("until_ms", "queues", "joins"),
     [
-        (levels.LEVEL_4, START_MS, ("default",), True),
-        (levels.LEVEL_4, START_MS - 1, ("default",), False),
-        (levels.LEVEL_4, START_MS, ("default", "shell"), False),
-        (levels.LEVEL_3, START_MS, ("default",), False),
+        (START_MS, ("default",), True),
+        (START_MS - 1, ("default",), False),
+        (START_MS, ("default", "shell"), False),
     ],
 )
 async def test_a_session_is_restricted_only_if_the_stream_then_joins_it(
-    tmp_path: Path, level: int, until_ms: int, queues: tuple[str, ...], joins: bool
+    tmp_path: Path, until_ms: int, queues: tuple[str, ...], joins: bool
 ) -> None:
-    local = LocalCore(tmp_path, level=level)
+    local = LocalCore(tmp_path)
     with closing(local.machine):
         session = local.open_session(queues=queues)
         stream = WorkerStream(CoreWithState(local), WorkerHub(), SETTINGS)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftsched.state.results import Leased
+from raftsched.state.results import Leased, LeasedMany
 from raftsched.v1.worker_pb2 import WorkerMessage
 from tests.unit.dispatch.stream_support import Setup, hello
 
@@ -20,7 +20,7 @@ async def test_leases_stop_at_the_deadline_and_resume_with_any_message(
     for token in (1, 2):
         clock.now_s += 0.9
         setup.core.plan()
-        submitted.resolve(Leased(7, token, [token], bytes(8), [0], [1], [1]))
+        submitted.resolve(LeasedMany({0: Leased(7, token, [token], bytes(8), [0], [1], [1])}))
     assert [one.lease_batch.wants_receipt for one in setup.sent()[1:]] == [ability == "sends_receipts", False]
     clock.now_s += 0.2
     setup.core.plan()

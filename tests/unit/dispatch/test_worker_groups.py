@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 from raftsched.dispatch import fire_loop
-from raftsched.dispatch.earlier.rounds import plan_for_level
 from raftsched.dispatch.lease_planner import LeasePlanner
 from raftsched.dispatch.pacing import Pacing
 from raftsched.internal.v1 import command_pb2
@@ -25,7 +24,6 @@ class Loops:
         self.granted: list[Leased] = []
         node.do(command_pb2.AssignShards(owners=[1] * keys.SHARDS))
         self.lease = LeasePlanner(machine=node.machine, submit=self.submitted, clock=self.clock)
-        plan_for_level(self.lease, node.machine.level)
         self.fire = fire_loop.FireLoop(
             node_id=1,
             machine=node.machine,
@@ -56,12 +54,12 @@ class Loops:
         return [handler for leased in self.granted for handler in settings_of(self.node, leased, "handler")]
 
     def leases(self) -> int:
-        return sum(one.HasField("lease") + len(one.lease_many.shares) for one in self.submitted.commands)
+        return sum(len(one.lease_many.shares) for one in self.submitted.commands)
 
 
-@pytest.fixture(params=[2, 5])
-def loops(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Loops]:
-    node = Node(tmp_path, level=request.param)
+@pytest.fixture
+def loops(tmp_path: Path) -> Iterator[Loops]:
+    node = Node(tmp_path)
     yield Loops(node)
     node.machine.close()
 
@@ -77,21 +75,6 @@ def test_a_backlog_that_nobody_can_run_blocks_nothing_and_is_not_asked_for(
     loops.connect("mine")
     loops.run()
     assert (loops.handlers(), loops.leases()) == (["mine"], 1)
-
-
-@pytest.mark.parametrize("loops", [1], indirect=True)
-def test_handlers_of_open_streams_count_as_soon_as_the_level_rises(loops: Loops) -> None:
-    loops.connect("mine")
-    loops.node.create(handler="before")
-    loops.run()
-    assert "name_handlers" not in loops.submitted.kinds()
-    for handler in ("after", "mine"):
-        loops.node.create(handler=handler)
-    loops.node.fire()
-    loops.node.do(command_pb2.SetLevel(level=2, release="0.2.0"))
-    plan_for_level(loops.lease, 2)
-    loops.run()
-    assert loops.handlers() == ["before", "mine"]
 
 
 def test_handlers_are_named_again_when_the_command_was_lost(loops: Loops) -> None:
@@ -140,13 +123,12 @@ def test_rate_limited_suspects_are_asked_for_at_the_refill_time(loops: Loops) ->
     loops.node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_QUEUE, name=QUEUE, rate=1_000, burst=1))
     loops.connect("h")
     loops.run()
-    assert ([len(leased.executions) for leased in loops.granted], loops.leases()) == ([1, 1], 3)
+    assert ([len(leased.executions) for leased in loops.granted], loops.leases()) == ([1, 1], 2)
 
 
 def test_a_stream_whose_session_has_ended_names_its_handlers_only_once(loops: Loops) -> None:
     loops.node.do(command_pb2.CloseSession(session=(session := loops.node.open_session())))
     loops.lease.open(1, session, ["default"], pytest.fail, frozenset({"mine"}), takes_large=True)
     for _ in range(3):
-        loops.lease.review_now()
         loops.run()
     assert loops.submitted.kinds().count("name_handlers") == 1

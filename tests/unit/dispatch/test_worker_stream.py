@@ -16,8 +16,9 @@ from raftsched.model.errors import (
     TooManyRequests,
     WrongCluster,
 )
-from raftsched.state.results import Acknowledged, Done, Leased, LeaseEnded, Rejected, Renewed
-from raftsched.store.id_columns import pack_ids
+from raftsched.state.results import Acknowledged, Done, Leased, LeasedMany, LeaseEnded, Rejected, Renewed
+from raftsched.store.executions import similar_texts
+from raftsched.store.id_columns import pack_ids, unpack_ids
 from raftsched.v1 import worker_pb2
 from raftsched.v1.worker_pb2 import ServerMessage, WorkerMessage
 from tests.unit.dispatch.stream_support import Setup, hello
@@ -148,7 +149,9 @@ async def test_a_message_about_very_many_blocks_of_one_execution_is_a_few_comman
 async def test_very_many_failures_are_to_be_sent_again_when_one_part_of_them_is_lost(setup: Setup) -> None:
     failures = [worker_pb2.Failure(token=1, execution_id=number) for number in range(1, 2_501)]
     await setup.stream.handle(WorkerMessage(fail=worker_pb2.Fail(sequence=4, failures=failures)))
-    parts = [[failure.execution for failure in command.fail.failures] for command in setup.core.submitted.commands]
+    parts = [
+        [*unpack_ids(block.executions)] for command in setup.core.submitted.commands for block in command.fail.blocks
+    ]
     assert parts == [list(range(1, 1_001)), list(range(1_001, 2_001)), list(range(2_001, 2_501))]
     assert setup.resolve(Acknowledged([1])) == []
     assert setup.resolve(Rejected(OutcomeUnknown())) == []
@@ -166,7 +169,8 @@ async def test_only_a_failure_by_a_suspension_becomes_a_snooze(setup: Setup, was
     fail.failures.add(token=1, execution_id=3, error=refusal)
     await setup.stream.handle(WorkerMessage(fail=fail))
     (command,) = setup.core.submitted.commands
-    assert [failure.snooze for failure in command.fail.failures] == [was_suspended, False, False]
+    assert [failure.execution for failure in command.fail.failures if failure.snooze] == [1] * was_suspended
+    assert len(command.fail.failures) + sum(len(unpack_ids(block.executions)) for block in command.fail.blocks) == 3
 
 
 async def test_a_message_that_the_state_machine_refuses_ends_the_stream_with_its_error(setup: Setup) -> None:
@@ -208,10 +212,15 @@ async def test_malformed_columns_are_violations_that_name_the_field(setup: Setup
     assert caught.value.field == field
 
 
-async def test_long_error_texts_are_cut_at_a_character(setup: Setup) -> None:
-    failure = worker_pb2.Failure(token=9, execution_id=5, error="ü" * 5_000)
+@pytest.mark.parametrize("is_listed", [False, True])
+async def test_long_error_texts_are_cut_at_a_character(setup: Setup, is_listed: bool) -> None:
+    failure = worker_pb2.Failure(token=9, execution_id=5, error="ü" * 5_000, snooze=is_listed, retry_after_ms=1)
     await setup.stream.handle(WorkerMessage(fail=worker_pb2.Fail(sequence=1, failures=[failure])))
-    assert setup.core.submitted.commands[0].fail.failures[0].error == "ü" * 2_048
+    fail = setup.core.submitted.commands[0].fail
+    if is_listed:
+        assert fail.failures[0].error == "ü" * 2_048
+    else:
+        assert fail.blocks[0].errors == similar_texts.pack(["ü" * 2_048])
 
 
 async def test_a_heartbeat_is_confirmed_once_the_renewal_is_applied(setup: Setup) -> None:
@@ -238,17 +247,21 @@ async def test_credit_is_leased_and_the_block_is_sent_in_columns(setup: Setup) -
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.core.plan()
     setup.core.loop_submitted.resolve(
-        Leased(
-            7,
-            9,
-            [5, 6],
-            struct.pack("<2Q", 1, 2),
-            [10, 20],
-            [1, 2],
-            [1, 3],
-            [b"", b"x"],
-            settings=[SETTINGS[1], SETTINGS[3]],
-            tenants=["", ""],
+        LeasedMany(
+            {
+                0: Leased(
+                    7,
+                    9,
+                    [5, 6],
+                    struct.pack("<2Q", 1, 2),
+                    [10, 20],
+                    [1, 2],
+                    [1, 3],
+                    [b"", b"x"],
+                    settings=[SETTINGS[1], SETTINGS[3]],
+                    tenants=["", ""],
+                )
+            }
         )
     )
     (message,) = setup.sent()
@@ -263,7 +276,9 @@ async def test_columns_with_only_default_values_stay_empty(setup: Setup) -> None
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.core.plan()
     setup.core.loop_submitted.resolve(
-        Leased(7, 9, [5, 6], bytes(16), [10, 20], [1, 1], [3, 3], settings=[SETTINGS[3]] * 2, tenants=["", ""])
+        LeasedMany(
+            {0: Leased(7, 9, [5, 6], bytes(16), [10, 20], [1, 1], [3, 3], settings=[SETTINGS[3]] * 2, tenants=["", ""])}
+        )
     )
     (message,) = setup.sent()
     assert message is not None
