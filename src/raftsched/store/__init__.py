@@ -4,9 +4,11 @@ It contains no scheduling rules. Start at `keys.py` and `rows.py` for the layout
 and `writer.py` for the writes of the state machine.
 
 Layouts are written as `table: key -> value`, with integer types such as u32, big-endian unless a module says
-otherwise. A *row* is one key with its value.
-A *column* is a byte string of fixed-width values, usually 8-byte ids. "From level 2 on" refers to the
-cluster's level, the replicated version number that selects stored formats (model/levels.py).
+otherwise. A *row* is one key with its value. A *column* is a byte string of fixed-width values, usually 8-byte ids.
+
+The state machine writes only to a settled state (`settled.py`), or to an empty one. Such a state may still have rows
+that earlier releases wrote, which `unmigrated/` lists. The code that opens, verifies, copies and installs whole stores
+also serves states that are not settled; see `Store`.
 
 Commands work on many jobs or executions at once, as NumPy arrays (`arrays.py`). These modules have the two forms:
 

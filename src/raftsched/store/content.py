@@ -10,7 +10,8 @@ from collections.abc import Callable
 from raftsched.store.environment import TABLE_NAMES, View
 from raftsched.store.scan import Scan
 
-_TABLES_OF_LEVEL_1 = TABLE_NAMES.index("meta") + 1
+# The tables up to `meta` are always hashed.
+_ALWAYS_HASHED = TABLE_NAMES.index("meta") + 1
 _SIZES = struct.Struct(">II")
 _TABLE = struct.Struct(">IQ")
 
@@ -29,9 +30,9 @@ def content_hash(state: View | Scan, rest: Callable[[], None] = lambda: None) ->
             digest.update(b"".join([_SIZES.pack(len(key), len(value)) + key + value for key, value in batch]))
             found += len(batch)
             rest()
-        # A table that was added after level 1 is left out of the hash while it is empty. An older release in the same
-        # cluster lacks that table, and must compute the same hash.
-        if found or number < _TABLES_OF_LEVEL_1:
+        # A later table is left out while it is empty. A node of the previous release may lack the newest tables, and
+        # must compute the same hash.
+        if found or number < _ALWAYS_HASHED:
             digest.update(_TABLE.pack(number, found))
         rows += found
     return digest.digest(), rows

@@ -67,8 +67,11 @@ class Tables:
     """The handles of the named LMDB databases. keys.py, rows.py and the `*_rows.py` modules have their layouts.
 
     Each field's name is the table's name on disk, and its position identifies the table in the digest (the running hash
-    of all writes), so neither may change. Three tables have outdated names on disk, and the code reaches them through
-    the properties below.
+    of all writes), so neither may change. Two tables have outdated names on disk, and the code reaches them through the
+    properties below.
+
+    `ready`, `suspects` and `mixed_runs` are empty in a settled state, and no command reads `crew_turns`. They remain
+    because their positions count, and because a copy of any release's state must have all its rows.
     """
 
     jobs: lmdb._Database
@@ -104,7 +107,6 @@ class Tables:
     limits: lmdb._Database
     dedup: lmdb._Database
     meta: lmdb._Database
-    # The tables of later levels come last, to keep the positions above. They are empty at level 1.
     session_handlers: lmdb._Database
     crew_turns: lmdb._Database  # released name
     declared: lmdb._Database
@@ -147,16 +149,12 @@ class Tables:
     handler_history: lmdb._Database
     key_values: lmdb._Database
     key_sets: lmdb._Database
+    # A new table goes here, to keep the positions above.
 
     @property
     def awaiting_ticks(self) -> lmdb._Database:
         """The cron jobs that wait for the leader to extend their tick table."""
         return self.starved  # released name
-
-    @property
-    def worker_group_cursors(self) -> lmdb._Database:
-        """The round-robin cursors of the worker groups that lack a handler for some of their queue's executions."""
-        return self.crew_turns  # released name
 
     @property
     def stored_counts(self) -> lmdb._Database:
@@ -380,7 +378,11 @@ class Store:
         `map_size` bounds its size; by default it can fill its disk. A store that is not `durable` never syncs.
 
         Raises StoreCorrupt if the files are corrupt, OtherFormat if this release cannot read them, and OSError.
-        Without `any_level`, a state below the lowest level raises Unsettled, and its file stays unchanged.
+
+        A state below the lowest level raises Unsettled, and its file stays unchanged. With `any_level` it opens, for
+        the callers that apply no log entry: restores, repairs, and the installation of snapshots. Such a state may lack
+        checksums in all rows or in some. It may also lack tables, which are then added empty. The release that wrote it
+        ignores those, and so can still open it.
         """
         self.path = path
         self._durable = durable
@@ -698,7 +700,7 @@ def _check_lowest_level(txn: lmdb.Transaction[bytes], meta: lmdb._Database) -> N
 
 @contextmanager
 def read_copy(path: Path) -> Iterator[View]:
-    """Opens a view of a file from this release's `image.write_copy`."""
+    """Opens a view of a file from `image.write_copy`."""
     with _open_environment(path, LEAST_MAP_BYTES, is_file=True) as environment:
         tables = Tables(*(environment.open_db(name.encode(), create=False) for name in TABLE_NAMES))
         with environment.begin() as txn:

@@ -7,15 +7,15 @@ from raftsched.model import levels
 from raftsched.model.errors import OtherFormat
 
 # Lower numbers were never released.
-_FORMAT_OF_LEVEL_1 = 4
+_FIRST_FORMAT = 4
 
 
 def format_of_level(level: int) -> int:
-    return level - levels.FIRST + _FORMAT_OF_LEVEL_1
+    return level - levels.FIRST + _FIRST_FORMAT
 
 
 def level_of_format(number: int) -> int:
-    return number - _FORMAT_OF_LEVEL_1 + levels.FIRST
+    return number - _FIRST_FORMAT + levels.FIRST
 
 
 def check_level(subject: object, level: int, release: str) -> None:

@@ -2,8 +2,7 @@
 
 All numbers are big-endian, so byte order equals numeric order. The key of a job, an execution or a session is its
 8-byte id, and a `token` is a lease's fencing token. A comment of the form `table: (key) -> value` gives a layout, and
-rows.py has most of the values. The keys of the ready queue are in queues/lane_keys.py, and those of the table `meta` in
-meta/meta_keys.py.
+rows.py has most of the values. The keys of the table `meta` are in meta/meta_keys.py.
 """
 
 import hashlib
@@ -55,8 +54,6 @@ def unpack_small_id(key: bytes) -> int:
 # takes one seek, and its due rows form one range. `execution` comes before `job`, so jobs that are due at the same time
 # are contiguous, with no retry between them.
 DUE_SHARD = slice(0, 2)
-# The shard and the due time together.
-DUE_PLACE = slice(0, 10)
 DUE_MS = slice(2, 10)
 DUE_EXECUTION = slice(10, 18)
 DUE_JOB = slice(18, 26)
@@ -76,11 +73,6 @@ def due(job: int, due_ms: int, execution: int = 0) -> bytes:
 def due_shard(shard: int) -> bytes:
     """Returns the prefix of all due rows of one shard."""
     return _SHARD.pack(shard)
-
-
-def due_from(shard: int, due_ms: int) -> bytes:
-    """Returns a key that sorts just before the shard's rows that are due at `due_ms`."""
-    return _DUE.pack(shard, due_ms, 0, 0)
 
 
 def due_until(shard: int, due_ms: int) -> bytes:
@@ -133,20 +125,20 @@ SESSION_EXPIRY = 1
 RUN_TIMEOUT = 2
 # BACKFILL: (when its next slice is due, backfill, 0) -> empty
 # DELETION: (when the job was deleted, job, 0) -> the newest of the job's executions that is left to remove u64
-# CANCELLED: (when the job was cancelled, job, 0) -> empty. Retention usually removes a job with its last execution;
-# this row lets it find a job that has none. Only levels 1 to 3 write it.
+# CANCELLED: (when the job was cancelled, job, 0) -> empty. Earlier releases wrote it for a job without executions, and
+# it is deleted with that job.
 START_DEADLINE = 3
 DELETION = 4
 BACKFILL = 5
 CANCELLED = 6
 # CANCELLATION: (when its next slice is due, job, 0) -> empty at first, then the next execution to check u64 and, during
-# the first pass, the newest leased execution u64. From level 4 on; see state/commands/cancelled_backlog.py.
+# the first pass, the newest leased execution u64. See state/commands/cancelled_backlog.py.
 CANCELLATION = 9
-# BORROWING: (when to check a ready parent's limits, execution, 0) -> the period in ms u64. From level 5 on; see
+# BORROWING: (when to check a ready parent's limits, execution, 0) -> the period in ms u64. See
 # state/rules/executions/borrowing.py.
 BORROWING = 10
 # REROUTING: (0, job, 0) -> the next execution to check u64. For job 0: the key in `sorted_names` after which the search
-# continues. From level 8 on; see state/commands/named_schedules/rerouting.py.
+# continues. See state/commands/named_schedules/rerouting.py.
 REROUTING = 11
 
 
@@ -177,7 +169,7 @@ def unpack_tick(key: bytes) -> tuple[int, int]:
 
 
 # awaiting_ticks: (schedule u32, job u64) -> empty. The job waits for the leader to extend its schedule's tick table.
-# For a cancelled job the value is rows.DEFERRED_SKIP, from level 4 on.
+# For a cancelled job the value is rows.DEFERRED_SKIP.
 AWAITING_TICKS_JOB = slice(4, 12)
 
 
@@ -213,7 +205,7 @@ TENANT = 3
 HANDLER = 4
 # The text of a concurrency key is its namespace, a zero byte and the key.
 CONCURRENCY_KEY = 5
-# The settings that profiles share are interned like a name, from level 4 on; see jobs/profile_rows.py.
+# The settings that profiles share are interned like a name; see jobs/profile_rows.py.
 SETTINGS = 6
 MAX_INTERNED_BYTES = MAX_KEY_BYTES - 1
 
@@ -248,7 +240,7 @@ EXTRA_TICK_NUMBER = 8
 EXTRA_OUT_OF_ORDER = 9
 EXTRA_LAST_TRIGGER = 10
 EXTRA_GAP = 11
-EXTRA_PASSED = 12
+# Kind 12 is taken: earlier releases wrote such rows, which are deleted with their jobs.
 EXTRA_SCHEDULED_SINCE = 13
 EXTRA_UNSEARCHED = 14
 EXTRA_DELAYED = 15
@@ -308,7 +300,7 @@ def digest_key(parts: Iterable[bytes]) -> bytes:
 
 
 def job_name(namespace: str, name: str) -> bytes:
-    """Returns a key of the table `names`. Its value is the id of the newest job that took the name."""
+    """Returns a name's hash. It is also the key of the rows that earlier releases wrote in the table `names`."""
     return digest_key((namespace.encode(), name.encode()))
 
 

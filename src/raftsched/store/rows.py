@@ -26,12 +26,8 @@ JOB_SCHEDULE = slice(25, 29)
 JOB_CREATED_MS = slice(29, 37)
 JOB_CANCELLED_MS = slice(37, 45)
 JOB_NAME_BYTES = slice(45, 47)
-# Slices over several fields, for code that copies or compares them in one step. A new execution's row begins with the
-# job's packed id, followed by the job's JOB_EXECUTION_HEAD.
-JOB_EXECUTION_HEAD = slice(JOB_LAST_EXECUTION.start, JOB_PROFILE.stop)
-JOB_PAYLOAD_AND_PROFILE = slice(JOB_SCHEDULED_FOR.stop, JOB_PROFILE.stop)
+# Slices over several fields, for code that copies or compares them in one step.
 JOB_PAYLOAD_TO_SCHEDULE = slice(JOB_SCHEDULED_FOR.stop, JOB_SCHEDULE.stop)
-JOB_AFTER_LAST_EXECUTION = slice(JOB_LAST_EXECUTION.stop, None)
 JOB_AFTER_SCHEDULED_FOR = slice(JOB_SCHEDULED_FOR.stop, None)
 JOB_NAME_AND_LABELS = slice(JOB_NAME_BYTES.start, None)
 # The values of JOB_SCHEDULE, JOB_PAYLOAD_BYTES and JOB_NAME_BYTES for a job without a schedule, payload or name.
@@ -66,14 +62,13 @@ JOB_COMPLETED = 6
 DUE_FIRST = b"\x01"
 DUE_TICK = b"\x02"
 DUE_RETRY = b"\x03"
-DUE_ENTRY_TYPE = slice(0, 1)
 DUE_COUNT = 1
 
-# The row of an execution. executions/blocks.py stores these rows, and earlier/executions.py those of levels 1 to 3.
+# The row of an execution. executions/blocks.py stores these rows.
 #   0 job u64 | 8 previous execution of the job u64 | 16 scheduled_for_ms u64
 #   24 cause u8 (raftsched.v1.ExecutionCause, 0: its schedule; the high bits are the four flags below)
 #   25 payload_bytes u24 | 28 profile u32
-#   32 fired_ms u64 | 40 failures u16 | 42 suspicion u8 (model/suspicion.py; 0 at level 1) | 43 lost_leases u8
+#   32 fired_ms u64 | 40 failures u16 | 42 suspicion u8 (model/suspicion.py) | 43 lost_leases u8
 #   44 attempt u16 (the latest attempt, 0: none) | 46 session u64 | 54 token u64 | 62 leased_ms u64 | 70 status u8
 #   71 started_ms u64 | 79 ended_ms u64
 # The tail, or "extra", is added only when needed, such as after an attempt that failed, was snoozed or lost its lease:
@@ -88,11 +83,11 @@ EXECUTION_SCHEDULED_FOR = slice(16, 24)
 EXECUTION_CAUSE = 24
 # The execution has its own payload, in the table `execution_payloads`, instead of its job's.
 OWN_PAYLOAD = 0x40
-# That own payload is the job's former payload, saved when an update replaced it. From level 3 on.
+# That own payload is the job's former payload, saved when an update replaced it.
 OLD_PAYLOAD = 0x20
 # A cancel was requested, and the worker was notified. The execution ends as CANCELLED unless it succeeds.
 CANCEL_REQUESTED = 0x80
-# The failed attempt's retry is another job. The execution is cancelled when its backoff ends. From level 7 on.
+# The failed attempt's retry is another job. The execution is cancelled when its backoff ends.
 HANDED_OVER = 0x10
 CAUSE_BITS = 0x0F
 EXECUTION_PAYLOAD_BYTES = slice(25, 28)
@@ -131,15 +126,11 @@ _SESSION_STALLED, _SESSION_WARNING = 32, 64
 # workflows: workflow -> number of steps u32, number of steps whose jobs still exist u32
 WORKFLOW = struct.Struct(">II")
 
-# results: execution -> the result that its handler returned, unless that is empty. Only levels 1 to 3 write it.
-
 # skipped: (job, scheduled_for_ms) -> reason u8 (raftsched.v1.SkipReason), count u64, last scheduled_for_ms u64
 SKIPPED = struct.Struct(">BQQ")
 
-# meta: META_RECLAIM, META_RECLAIM_ASIDE, META_REINDEXING -> phase u8, then the key at which the scan resumes
+# meta: META_REINDEXING -> phase u8, then the key at which the scan resumes
 RECLAIM_PHASE, RECLAIM_KEY = 0, slice(1, None)
-# meta: META_RETENTION -> the shortest age in ms u64 (0: none), whether any profile limits the number of executions u8
-RETENTION = struct.Struct(">QB")
 
 # extras: the optional data of a job, by kind. An absent row means 0, or none.
 # * EXTRA_RUNS: the number of scheduled occurrences that have started or are queued, u64. Only for jobs with max_runs,
@@ -170,14 +161,11 @@ RETENTION = struct.Struct(">QB")
 # * EXTRA_RETIREMENT, EXTRA_PREDECESSOR: see store/jobs/retirement_flags.py.
 # * EXTRA_DELAYED: the scheduled time u64 of a one-off that was given a delay instead of a time. A rewind of the clock
 #   moves such a job back too.
-# * EXTRA_PASSED: before retention removes an execution, it checks that no older one of the job is unfinished. If that
-#   takes several passes, this has the execution to remove u64, and the older execution u64 at which the check resumes.
-#   Only levels 1 to 3 write it.
-# * EXTRA_UPSTREAM_FAILED: when the job last became UPSTREAM_FAILED, u64. From level 4 on.
+# * EXTRA_UPSTREAM_FAILED: when the job last became UPSTREAM_FAILED, u64.
 # * EXTRA_KEY: see store/jobs/key_rows.py.
 # * EXTRA_SCHEDULE_RECORD and EXTRA_REMOVED_SCHEDULE: see store/jobs/schedule_records.py.
-# * EXTRA_LAST_RUN_DATE: the scheduled time u64 of a named schedule's last run before its timing last changed. From
-#   level 8 on; see state/commands/named_schedules/last_run.py.
+# * EXTRA_LAST_RUN_DATE: the scheduled time u64 of a named schedule's last run before its timing last changed.
+#   See state/commands/named_schedules/last_run.py.
 WAITING = struct.Struct(">QBI")
 PAUSE = struct.Struct(">QQ")
 
@@ -195,7 +183,7 @@ CALENDAR = struct.Struct(">Q")
 # A fingerprint is a hash of the request, which detects the reuse of an idempotency key for a different request.
 # idempotency, for a create: fingerprint 16 bytes, first job u64, number of jobs u32 (consecutive ids), created_ms u64
 #   If any job was merged by its job key, the ids u64 of all jobs follow, and then for each whether it was merged u8.
-#   Otherwise, from level 6 on, a checksum u32 of the payloads follows.
+#   Otherwise a checksum u32 of the payloads follows. Rows that earlier releases wrote may lack it.
 # idempotency, for a trigger: fingerprint 16 bytes, execution u64 (0: none started), scheduled_for_ms u64, skipped u8
 TRIGGERED = struct.Struct(">16sQQB")
 IDEMPOTENCY = struct.Struct(">16sQIQ")
@@ -480,17 +468,17 @@ class SessionRow:
     queues: tuple[str, ...]
     # The highest sequence number of any heartbeat so far.
     heartbeat: int = 0
-    # Whether the worker has reported that it is draining. Never set at level 1.
+    # Whether the worker has reported that it is draining.
     draining: bool = False
-    # Whether the worker claims the starts of runs that start at most once. Never set below level 6.
+    # Whether the worker claims the starts of runs that start at most once.
     claims_starts: bool = False
     # Not 0 exactly while the session is *absent*: it has expired, but stays open this much longer for its runs.
     grace_ms: int = 0
-    # The grace time of its RUNNING executions whose jobs have none of their own. Never set below level 6.
+    # The grace time of its RUNNING executions whose jobs have none of their own.
     run_grace_ms: int = 0
-    # Whether the newest heartbeat has said that the worker's reports do not get through. Never set below level 7.
+    # Whether the newest heartbeat has said that the worker's reports do not get through.
     is_stalled: bool = False
-    # The fault that the newest heartbeat has reported. Never set below level 7.
+    # The fault that the newest heartbeat has reported.
     warning: str = ""
 
     @property

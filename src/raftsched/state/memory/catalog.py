@@ -49,7 +49,7 @@ class Schedule:
 
 
 def read_namespace(reader: Reader, name: tuple[int, int]) -> str:
-    """Returns the namespace for a (kind, id) from `lane_keys.namespace_name`, or "" if that name is not stored."""
+    """Returns the namespace for the (kind, id) of a namespace or concurrency key, or "" if that name is not stored."""
     text = reader.get(reader.tables.interned, keys.interned_text(*name)) or b""
     return text.decode().partition("\0")[0]
 

@@ -2,8 +2,12 @@
 
     meta: META_CHECKSUMS -> table's number u8, key, checksum u32
 
-The row is absent before level 6. The rows in `EXEMPT` never have the form of layout.py, because earlier releases must
-be able to read why they cannot open the store. This row's checksum covers them instead.
+A settled state has the position END, and an empty store has no such row. The states of earlier releases may lack the
+row too, or have any position. They are verified, restored and installed before their conversion, so every position
+must stay readable.
+
+The rows in `EXEMPT` never have the form of layout.py, because earlier releases must be able to read why they cannot
+open the store. This row's checksum covers them instead.
 """
 
 from collections.abc import Callable

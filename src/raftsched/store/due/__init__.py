@@ -1,4 +1,4 @@
 """The due index: the waiting jobs and retries, ordered by shard and due time.
 
-`ranges` has the layout, `reading` serves every reader at every level, and `writing` makes the changes of level 4.
+`ranges` has the layout, `reading` serves every reader, and `writing` makes the changes.
 """

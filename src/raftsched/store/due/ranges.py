@@ -9,7 +9,7 @@
 
 Invariant: the chunks in key order list every entry once, in key order.
 
-A row of levels 1 to 3 is a chunk of one range, except that it omits a count of 1. Such rows need no migration.
+Rows that earlier releases wrote may be chunks of one range that omit a count of 1.
 """
 
 # The due index is a sorted array of exact times. Buckets of one second would fire jobs either early or up to a second

@@ -1,4 +1,4 @@
-"""Reads the due index of any level, from a view or from the writer. Bounds on due times are inclusive.
+"""Reads the due index, from a view or from the writer. Bounds on due times are inclusive.
 
 ranges.py defines entries, ranges, chunks and positions.
 """

@@ -9,8 +9,8 @@
   attempt leaves. The block stores the ids of the executions with a tail, then each tail's numeric fields
   (rows.EXECUTION_EXTRA), and then their errors, compressed by similar_texts.py.
 * The results, if there are any, are the offset u32 at which each ends, and then the results.
-* From level 5 on, a reference (values.py) stands in for a large result, or for large errors. The top bit of the
-  result's end, or of the errors' size, then is set.
+* A reference (values.py) stands in for a large result, or for large errors. The top bit of the result's end, or of the
+  errors' size, then is set.
 
 A *stored result* is a raftsched.v1.ResultEncoding u8 followed by what the handler returned, or b"" if there is none.
 A pointer into the attempt's output may stand in for it (shared_results.py).

@@ -1,7 +1,7 @@
 """The layout of the table `unfinished`, in which a job's deferred executions follow its admitted ones.
 
     job u64, execution u64 -> empty                          admitted: it has a place under the overlap policy
-    job u64, OCCURRENCE or REPLAY, execution u64 -> empty    deferred: it waits for a place; from level 6 on
+    job u64, OCCURRENCE or REPLAY, execution u64 -> empty    deferred: it waits for a place
 
 No execution id begins with either byte. A job can have any number of deferred replays, so they come last, and a reader
 of the other rows never passes them. state/rules/occurrences/deferral.py has the rules.

@@ -1,4 +1,4 @@
-"""The table `families`: parents, their children, waits and signals. From level 4 on; see state/rules/children/.
+"""The table `families`: parents, their children, waits and signals. See state/rules/children/.
 
 A family's id is that of its first execution, and stays the same over replays. The first byte of a key is its kind:
 
@@ -7,7 +7,7 @@ A family's id is that of its first execution, and stays the same over replays. T
     OWN, family u64, SPAWN_KEY, hash of the key -> spawn u32
     OWN, family u64, UPLOAD, hash of the key -> Upload
     OWN, family u64, RANGE, spawn u32, position of the last child u32 -> ChildRange
-    OWN, family u64, TIMED_OUT, Wait.identity -> empty; written only under leases from level 4
+    OWN, family u64, TIMED_OUT, Wait.identity -> empty; written only under leases without a journal
     OWN, family u64, LATE_FAILURE, child job u64 -> Spawn.showings u64 when the child last became a dead letter
     BY_EXECUTION, execution u64 -> family u64
     BY_JOB, parent job u64, family u64 -> empty

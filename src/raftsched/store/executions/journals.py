@@ -1,10 +1,10 @@
-"""The rows of journals in the table `families`. From level 5 on; state/rules/children/journal.py has the rules.
+"""The rows of journals in the table `families`. state/rules/children/journal.py has the rules.
 
     JOURNAL_OF, execution u64 -> StoredJournal
     JOURNAL, journal u64, ENTRY, position u32 -> StoredJournalEntry
     JOURNAL, journal u64, INDEX, identity -> the position u32 of the newest entry with that identity
     JOURNAL, journal u64, UNHANDLED, StoredJournalEntry.token u64, position u32 -> empty
-    BY_LEASE, token u64, hash of the idempotency key -> execution u64, which a 0.4.0 worker omits when it ends a step
+    BY_LEASE, token u64, hash of the idempotency key -> execution u64, for a step's end that names no execution
     TO_FORGET, journal u64 -> empty: these rows have yet to be deleted
 
 Invariant: an entry has an UNHANDLED row exactly if `is_unhandled`.
@@ -33,7 +33,7 @@ class Start(NamedTuple):
 
     # Only later leases use journals, so no journal begins in the middle of a run.
     token: int
-    # Executions up to this id may have steps, spawns and waits in the records of level 4.
+    # Executions up to this id may have steps, spawns and waits that earlier releases wrote outside a journal.
     execution: int
 
 
@@ -97,7 +97,7 @@ def find(reader: Reads, journal: int, identity: bytes) -> StoredJournalEntry | N
 
 
 def find_spawn(reader: Reads, journal: int, key: str) -> StoredJournalEntry | None:
-    """The result is None only for a spawn from before level 5 that no run has repeated."""
+    """The result is None only for a spawn that was stored outside a journal, and that no run has repeated."""
     return find(reader, journal, identity_of(JOURNAL_ENTRY_TYPE_SPAWN, key))
 
 

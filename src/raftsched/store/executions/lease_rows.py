@@ -39,7 +39,7 @@ def without(stored: Sequence[bytes], leases: Ints, ids: Ints, profiles: Ints) ->
         raise ImpossibleState("an execution is leased but not in its lease block")
     pairs = np.frombuffer(b"".join(pair_columns), _PROFILE_COUNT)
     combined = _positions(pair_columns, _PROFILE_COUNT.itemsize) << _PROFILE_BITS | arrays.ints(pairs["profile"])
-    # A lease of an earlier level lists its profiles in any order.
+    # Rows that earlier releases wrote may list their profiles in any order.
     order = combined.argsort(kind="stable")
     gone = order.take(combined[order].searchsorted(ended := leases << _PROFILE_BITS | profiles), mode="clip")
     if combined[gone].tobytes() != ended.tobytes():

@@ -1,4 +1,4 @@
-"""The table `losses`, from level 6 on. A row is removed with its execution; model/losses.py explains the fields.
+"""The table `losses`. A row is removed with its execution; model/losses.py explains the fields.
 
 execution u64 -> excused u8, run_ms u64, journal_length u32, lowest f64, highest f64, then checksums of u32 each
 """

@@ -1,4 +1,4 @@
-"""The layout of the progress that handlers report. It exists from level 3 on.
+"""The layout of the progress that handlers report.
 
     progress: execution u64 -> token u64, sequence u64, attempt u16, time_ms u64, total f64,
         message (u16 length, utf-8), then the value that the handler reported

@@ -3,7 +3,7 @@
     ORPHANS, Root, family u64 -> empty
     OWN, family u64, ROOT -> Root
 
-Invariant: a family has both rows, or neither. From level 6 on.
+Invariant: a family has both rows, or neither.
 """
 
 from collections.abc import Iterator

@@ -1,6 +1,6 @@
 """The layouts of an attempt's output, and reads of its parts.
 
-    outputs: (execution u64, token u64) -> utf-8, which is a *plain* row of up to 8 KiB; or, from level 6 on:
+    outputs: (execution u64, token u64) -> utf-8, which is a *plain* row of up to 8 KiB; or:
         0xFF, is_checkpoint u8, head_bytes u32, omitted_bytes u64, then the head and the tail in utf-8
 
 `token` is the fencing token of the attempt's lease. No UTF-8 text begins with 0xFF. The whole output was the head, then

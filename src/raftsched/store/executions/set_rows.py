@@ -1,4 +1,4 @@
-"""The table `key_sets`: named sets of members with values. From level 6 on.
+"""The table `key_sets`: named sets of members with values.
 
     (HEAD, place) -> SetRow
     (_CONTENT, generation's id, _MEMBER, hash of the name) -> MemberRow

@@ -1,4 +1,4 @@
-"""Stores a result that repeats the end of its attempt's output, as a command's does, as a pointer. From level 7 on.
+"""Stores a result that repeats the end of its attempt's output, as a command's does, as a pointer.
 
     a *shared result*: 0xFE, token u64, offset u64, size u32, then the start of the stored result
 

@@ -1,10 +1,12 @@
 """The rows of signals in the table `families`, and which of them a run sees; see state/rules/children/signals.py.
 
 SIGNAL, job u64, family u64 (0: a one-off job's), hash of the name -> encoding u8, value
-the key of a signal, ARRIVAL -> a number u64 that grows with each signal, from level 5 on
-the key of a signal, RECEIVER -> Receiver, from level 6 on
-TRIGGERED, execution u64 -> empty: a triggered run of a one-off, or its replay, from level 6 on
-OWN, family u64, RECEIVED, hash of the name -> empty: a wait has returned this signal, from level 6 on
+the key of a signal, ARRIVAL -> a number u64 that grows with each signal
+the key of a signal, RECEIVER -> Receiver
+TRIGGERED, execution u64 -> empty: a triggered run of a one-off, or its replay
+OWN, family u64, RECEIVED, hash of the name -> empty: a wait has returned this signal
+
+Signals that earlier releases wrote may lack the rows ARRIVAL and RECEIVER.
 """
 
 from collections.abc import Sequence
@@ -92,14 +94,17 @@ def find(reader: Reads, job: int, family: Family | None, name: str) -> Seen | No
 
 
 def first(reader: Reads, family: Family, names: Sequence[str]) -> Seen | None:
-    """Returns the signal that came first. Those from level 4 rank by `names`, and shared ones come last."""
+    """Returns the signal that came first. Shared ones come last.
+
+    Signals that earlier releases wrote may have no ARRIVAL row, and then rank by `names`.
+    """
     came = [seen for name in names if (seen := find(reader, family.job, family, name))]
     table = reader.tables.families
     return min(came, key=lambda seen: (seen.is_shared, reader.get(table, seen.key + ARRIVAL) or b""), default=None)
 
 
 def _first_digest(reader: Reads, job: int) -> bytes:
-    """Returns the hash of the payload of the job's first run, for a signal from before level 6."""
+    """Returns the hash of the payload of the job's first run, for a signal without a RECEIVER row."""
     oldest = next(families.of_job(reader, job), None)
     journal = journals.of_execution(reader, oldest.execution) if oldest else None
     return (

@@ -34,8 +34,8 @@ class BackupHeader:
     now_ms: int
     jobs: int
     executions: int
-    # The number of the store's format, which implies the level (formats.py). Add no field to this class: release 0.1.0
-    # rejects a header with unknown keys.
+    # The number of the store's format, which implies the level (formats.py). Add no field to this class: a reader
+    # rejects a header with keys that it does not know.
     state_format: int
     size: int
     version: str
@@ -129,6 +129,6 @@ def read_backup_from(file: IO[bytes], path: Path, take: Callable[[bytes], object
         raise StoreCorrupt(f"{path} is corrupt: something follows its end")
     check_level(path, level_of_format(header.state_format), header.version)
     if header.index == 0:
-        # A node of release 0.3.0 or earlier makes such a backup if it has a new disk and is asked without a quorum.
+        # Earlier releases made such a backup on a node that had a new disk and was asked without a quorum.
         raise StoreCorrupt(f"{path} is empty: node {header.node} had none of the cluster's data")
     return header

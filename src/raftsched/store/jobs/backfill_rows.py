@@ -59,8 +59,8 @@ class BackfillRow:
     end_ms: int
     interval_ms: int
     priority: int
-    # The profile of the backfill's executions: the job's profile with the backfill's priority. From level 3 on, it
-    # applies only until the job is updated.
+    # The profile of the backfill's executions: the job's profile with the backfill's priority. It applies only
+    # until the job is updated.
     profile: int
     # The number of ticks in the period. `fired` of them have fired, and `passed_over` were excluded, for example
     # because they had run already.

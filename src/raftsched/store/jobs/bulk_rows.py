@@ -1,7 +1,4 @@
-"""The keys of the table `bulk_actions`, which stores each bulk action's filter and progress.
-
-It is used from level 2 on.
-"""
+"""The keys of the table `bulk_actions`, which stores each bulk action's filter and progress."""
 
 from raftsched.store import keys
 

@@ -16,7 +16,7 @@ REMEMBERED = b"R"
 # (prefix, profile u32, job u64) -> the key of a retirement that waits for an execution of that job and profile.
 AWAITED_EXECUTIONS = b"P"
 # (prefix, declaration key, id of the job or workflow u64) -> empty. Exists while that job or workflow, which had the
-# declared name, is retiring. These rows exist from level 3 on.
+# declared name, is retiring.
 RETIRING = b"L"
 # The prefix of all workflow operations, including retirements.
 OPERATIONS = b"W"
@@ -48,7 +48,7 @@ def workflow_name(workflow: int) -> bytes:
 
 
 def adopted(workflow: int) -> bytes:
-    """Returns the key that records when an existing workflow without a name was given one. From level 3 on.
+    """Returns the key that records when an existing workflow without a name was given one.
 
     The value is (the highest job id in the cluster at that moment u64, the command's token u64). Job ids ascend, so the
     value shows which other workflows had the name earlier; see predecessors.py.
@@ -75,7 +75,7 @@ def unpack_operation(key: bytes) -> tuple[int, int]:
 
 
 def awaited_job(packed_job: bytes) -> bytes:
-    """Returns the key under which a retirement waits for a job that may still start an execution. From level 3 on.
+    """Returns the key under which a retirement waits for a job that may still start an execution.
 
     Such a job is paused, or has an overlap queue or a backfill. The value is the key of the retirement's operation.
     """
@@ -83,7 +83,7 @@ def awaited_job(packed_job: bytes) -> bytes:
 
 
 def successors_of(packed_job: bytes) -> bytes:
-    """Returns the prefix of the rows that list the job's successors. From level 3 on.
+    """Returns the prefix of the rows that list the job's successors.
 
     These are the later jobs of the same name whose overlap policies count this job's executions as their own. Each
     row's key continues with a successor's key; its value is empty.
@@ -96,13 +96,13 @@ def retired_steps(key: bytes) -> bytes:
 
     A step may have a *job name*, unique in its namespace, besides its step name in the workflow. Each row's key
     continues with a step's packed job id, and its value is the RETIRING key of the step's workflow. The row stays for
-    as long as the step. These rows exist from level 3 on.
+    as long as the step.
     """
     return b"S" + key
 
 
 def pruned(key: bytes) -> bytes:
-    """Returns the key under which a pruned workflow can still be found by its declaration key. From level 3 on.
+    """Returns the key under which a pruned workflow can still be found by its declaration key.
 
     The value is the workflow's id. The row stays until the workflow is deleted or the name is used again.
     """

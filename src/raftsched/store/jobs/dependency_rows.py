@@ -35,8 +35,8 @@ pack_outcome, unpack_outcome = _OUTCOME.pack, _OUTCOME.unpack
 # Kept: count u32, dropped_until_ms u64, dropped_ms u64, passed_ms u64
 _KEPT = struct.Struct(">IQQQ")
 # Work: kind u8, job u64, instance u64, execution u64, ended u8, opens_ms u64, resume_after u64
-# From level 2 on, a row may hold a batch of items. They have one kind, all concern successes, and their jobs are either
-# all one-offs or all recurring. From level 3 on, a single item may be followed by seen_ms u64.
+# A row may hold a batch of items. They have one kind, all concern successes, and their jobs are either all one-offs or
+# all recurring. A single item may be followed by seen_ms u64.
 _WORK = struct.Struct(">BQQQBQQ")
 _WORK_IN_PROGRESS = struct.Struct(_WORK.format + "Q")
 
@@ -53,10 +53,9 @@ class Ended(IntEnum):
     FAILED = 2
     SKIPPED = 3
     # The upstream skipped the tick, and has neither an execution nor an instance for it, so a backfill may still run
-    # it. It counts like SKIPPED. This value exists from level 3 on.
+    # it. It counts like SKIPPED.
     EXCLUDED = 4
-    # The upstream missed its start deadline. Only an error step stores this value, and counts it like FAILED. It exists
-    # from level 5 on.
+    # The upstream missed its start deadline. Only an error step stores this value, and counts it like FAILED.
     MISSED = 5
 
 
@@ -72,10 +71,7 @@ class InstanceState(IntEnum):
 
 
 class Place(IntEnum):
-    """Whether an instance counts towards the limit on a job's stored instances, beyond which the oldest are dropped.
-
-    Before level 3, every instance is RECENT.
-    """
+    """Whether an instance counts towards the limit on a job's stored instances, beyond which the oldest are dropped."""
 
     # It counts, and the scan that drops old instances has not reached it: its scheduled time is after Kept.passed_ms.
     RECENT = 0
@@ -101,21 +97,20 @@ class WorkKind(IntEnum):
     FORGET = 4
     # All jobs of the workflow `job` have been removed: delete the names of its steps.
     FORGET_WORKFLOW = 5
-    # Notify the downstreams of the recurring `job` that it will not run again. From level 5 on, `execution` has the
-    # *origin*: the upstream, possibly indirect, whose end has left `job` without ticks, or 0.
+    # Notify the downstreams of the recurring `job` that it will not run again. `execution` has the *origin*: the
+    # upstream, possibly indirect, whose end has left `job` without ticks, or 0.
     GONE = 6
     # The occurrence of an instance of `job` has left the overlap queue: it became `execution`, or was skipped (0).
     LEFT_QUEUE = 7
     # Apply an action, such as a pause, to further steps of the workflow `job`. `execution` has the token that
-    # identifies the action (declared_keys.operation). This kind of item exists from level 2 on.
+    # identifies the action (declared_keys.operation).
     WORKFLOW_OPERATION = 8
     # Notify the downstreams of `job` that it may have skipped the ticks from `instance` to `opens_ms`; see
-    # Ended.EXCLUDED. This kind of item exists from level 3 on.
+    # Ended.EXCLUDED.
     EXCLUDED = 9
-    # Continue the scan, after the upgrade to level 3, that finds the workflows which were paused at an earlier level
-    # and pauses them again by the rules of level 3. It resumes below the id `resume_after`.
+    # The work of a migration, which only the sealed machine does. A state with such an item is not settled.
     EARLIER_PAUSES = 10
-    # Notify the downstreams of `job` that no replay can run its `instance` any more. From level 3 on.
+    # Notify the downstreams of `job` that no replay can run its `instance` any more.
     RELEASE = 11
 
 

@@ -67,8 +67,8 @@ class JobHeads:
     def __init__(self, writer: Writer, jobs: Ints) -> None:
         pages = _Pages(writer, jobs)
         if False in pages.has_entry.tobytes():
-            # Before level 4, a job's head and definition shared one row. No scan migrates such rows: each is split
-            # here, when its job next fires.
+            # Rows that earlier releases wrote may have both the head and the definition. No scan migrates such rows:
+            # each is split here, when its job next fires.
             job_table.split(writer, arrays.as_keys(np.sort(jobs[~pages.has_entry])))
             pages = _Pages(writer, jobs)
         self._writer, self._pages = writer, pages
@@ -94,7 +94,7 @@ class JobHeads:
 
 
 def read(reads: Reads, jobs: Ints) -> Records:
-    """Returns the ENTRY of each job, which is all zeros if the job does not exist. It works at every level."""
+    """Returns the ENTRY of each job, which is all zeros if the job does not exist."""
     pages = _Pages(reads, jobs)
     if False not in pages.has_entry.tobytes():
         return pages.entries.take(pages.places)

@@ -1,17 +1,17 @@
 """The table `key_holders`: work that still holds a key, or a place in a limit, after its lease has ended.
 
 A *holder* is a cancelled or timed-out handler that has not stopped yet, or the family of an ended parent with
-unfinished children. From level 5 on; state/rules/job_keys/holders.py has the rules. A key begins with its kind:
+unfinished children. state/rules/job_keys/holders.py has the rules. A key begins with its kind:
 
     HANDLER, attempt -> StoppingHandler
     FAMILY, family u64 -> Root
     BY_SESSION, session u64, attempt -> empty
     BY_KEY, Root, the key of the holder's own row -> empty
-    BY_JOB, job u64, attempt -> empty       the handler counts against this job's overlap policy; from level 6 on
+    BY_JOB, job u64, attempt -> empty       the handler counts against this job's overlap policy
     JOBS, attempt, job u64 -> empty         the same in reverse
 
-An attempt is (execution u64, token u64), since several attempts of one execution may have timed out. A handler from
-level 5 has no token there, and no profile at the end of its value.
+An attempt is (execution u64, token u64), since several attempts of one execution may have timed out. Rows that
+earlier releases wrote may have no token there, and no profile at the end of the value.
 """
 
 import struct

@@ -3,7 +3,7 @@
     id u64 -> payload
     id u64, _DIGEST -> the payload's `keys.digest_key`
 
-Invariant: a payload has a digest row exactly if it is *large*: above SMALL_PAYLOAD_MAX_BYTES, which needs level 5.
+Invariant: a payload has a digest row exactly if it is *large*: above SMALL_PAYLOAD_MAX_BYTES.
 Etags and journals depend on payloads, and the digest saves them from reading megabytes.
 
 An execution's payload may lie under another key; `movable_payloads.key_of` finds it.

@@ -1,7 +1,7 @@
 """The rows of profiles. A profile is a job's shared *settings*, its tenant and its concurrency key.
 
-Level 4 writes *narrow* rows, which have only the interned ids of these three parts. Earlier levels write *whole* rows,
-each with its own copy of the settings. Whole rows are not migrated, and stay in use until the sweep removes them.
+A *narrow* row has only the interned ids of these three parts. Rows that earlier releases wrote may be *whole*, each
+with its own copy of the settings. Whole rows are not migrated, and stay in use until the sweep removes them.
 """
 
 # Profiles share their settings. The tenant and the concurrency key are part of a profile, so that an execution needs

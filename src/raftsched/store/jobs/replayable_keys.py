@@ -3,7 +3,7 @@
     a key's digest, job u64 -> the next job of the key that has run and ended u64, or 0
 
 A job gets its row when it ends as a dead letter or with children, and the row is deleted with the job. So the row
-outlasts the newer job. From level 5 on; state/rules/job_keys/outdating.py writes it.
+outlasts the newer job. state/rules/job_keys/outdating.py writes it.
 """
 
 from raftsched.store import id_columns, keys

@@ -1,4 +1,4 @@
-"""Defines and reads the retirement flag of a job that an `apply` replaces or prunes. From level 3 on.
+"""Defines and reads the retirement flag of a job that an `apply` replaces or prunes.
 
 The flag is the job's EXTRA_RETIREMENT row in the `extras` table. Its value begins with one of the bytes below. After
 REPLACED or PRUNED follows the key of the job's *successor*, the job that replaced it, if there is one. The successor's
@@ -31,7 +31,8 @@ def is_retired(reader: Reader, packed_job: bytes) -> bool:
 def successor_of(reader: Reader, packed_job: bytes) -> bytes:
     """Returns the key of the job that replaced this job, or b"" if none is recorded.
 
-    The link serves to pass outcomes on to downstreams. Before level 4, a step has it only if it has a job name.
+    The link serves to pass outcomes on to downstreams. In rows that earlier releases wrote, a step without a job name
+    may lack it.
     """
     row = _row(reader, packed_job)
     return b"" if row.startswith(SUPPRESSED) else row[len(REPLACED) :]

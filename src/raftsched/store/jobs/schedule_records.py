@@ -1,4 +1,4 @@
-"""The records of named schedules, and their counts by group. From level 7 on.
+"""The records of named schedules, and their counts by group.
 
 A *named schedule* is a job with the name "HANDLER@NAME", which an application saves and removes by that name. Its
 *record* has what the job's row cannot show: the times as they were asked, and which settings are the schedule's own.
@@ -10,8 +10,8 @@ A *group* is the schedules that have their settings from one version of one task
 
 Invariants: a job that is cancelled or retired has no record, and each count is that of the stored records.
 
-A schedule of release 0.6.0 has a declaration instead of a record, and one from a create has neither. Each gets its
-record with its first change.
+A schedule that an `apply` has made, as earlier releases did, has a declaration instead of a record, and one from a
+create has neither. Each gets its record with its first change.
 """
 
 from collections import Counter
@@ -69,7 +69,7 @@ def is_present(reader: Reader, packed_job: bytes, job_state: int) -> bool:
 
 
 def is_saved_by_name(reader: Reader, packed_job: bytes, namespace: str, name: str) -> bool:
-    """Whether the job has a record, or is a named schedule of release 0.6.0."""
+    """Whether the job has a record, or the declaration of a named schedule."""
     if get(reader, packed_job):
         return True
     declared = declaration_of(reader, packed_job, namespace, name)

@@ -9,17 +9,11 @@ from raftsched.store.environment import Reads
 # A payload may have megabytes, so its command is looked for only at its beginning, and may be cut off.
 PAYLOAD_BYTES = 16_384
 _COMMAND = re.compile(rb'(?<!\\)"command"\s*:\s*"((?:[^"\\]|\\["\\/bfnrt]|\\u[0-9a-fA-F]{4}){0,1000})')
-_INPUT = re.compile(rb'(?<!\\)"stdin"\s*:\s*"[^"]')
 
 
 def command_of_job(reads: Reads, job: int) -> str:
     """Returns the first 1,000 characters of a shell job's command, or "" if it has none."""
     return command_in(_payload_of(reads, job))
-
-
-def has_input(reads: Reads, job: int) -> bool:
-    """Whether a shell job gives its command a standard input, as a crontab line with `%` does."""
-    return bool(_INPUT.search(_payload_of(reads, job)))
 
 
 def payload_digest(reads: Reads, job: int) -> str:

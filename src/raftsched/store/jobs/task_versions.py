@@ -1,4 +1,4 @@
-"""The layout of the table `task_versions`, which records the tasks and schedules that workers have. From level 5 on.
+"""The layout of the table `task_versions`, which records the tasks and schedules that workers have.
 
 | Key | Value |
 |---|---|

@@ -1,4 +1,4 @@
-"""The rows in the table `meta` that belong to the size budget. They exist from level 5 on."""
+"""The rows in the table `meta` that belong to the size budget."""
 
 import struct
 from collections.abc import Iterable
@@ -13,7 +13,7 @@ from raftsched.store.writer import Writer
 _INITIAL_BUDGET, _BUDGET = b"initial_budget", struct.Struct(">QQ")
 # An EvictionRow for each stage; see `_key`. Absent before the stage's first Evict.
 _EVICTION, _ROW = b"eviction", struct.Struct(">QQQ")
-# The time u64 of the latest removal by a stage that does not spare own retentions. From level 6 on.
+# The time u64 of the latest removal by a stage that does not spare own retentions.
 _OWN_EVICTED = b"own_evicted"
 
 
@@ -29,7 +29,7 @@ class EvictionRow(NamedTuple):
 
 
 def _key(stage: Stage) -> bytes:
-    """The last stage is the only one of level 5, and has the bare key."""
+    """The last stage has the bare key."""
     return _EVICTION + bytes(stage) if any(stage) else _EVICTION
 
 

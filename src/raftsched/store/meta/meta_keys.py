@@ -11,39 +11,33 @@ _REFUSED = struct.Struct(">QIQ")
 
 # The format number (u32), which implies the level; see formats.py.
 META_FORMAT = b"format"
-# The first release that supports the current level. An older node names it when it refuses to start. The row exists
-# from level 2 on.
+# The first release that supports the current level. An older node names it when it refuses to start.
 META_LEVEL_RELEASE = b"level_release"
 # A row that earlier releases wrote: the id (u64) of the last job that lacks keys.EXTRA_DELAYED even if it had a delay.
 META_LAST_JOB_BEFORE_DELAYS = b"last_job_of_level_1"  # released name
 # Likewise, the id of the last execution whose failure group depends on its error alone.
 META_LAST_GROUPED_BY_ERROR = b"last_execution_of_level_5"  # released name
-# Which rows have checksums; see checksums/coverage.py. From level 6 on.
+# Which rows have checksums; see checksums/coverage.py.
 META_CHECKSUMS = b"checksums"
 META_STATE = b"state"
-# The time (u64) at which the nodes last compared the hashes of all their data (a verification), or else that of the
-# upgrade to level 2.
+# The time (u64) at which the nodes last compared the hashes of all their data (a verification), or else the time from
+# which the first one is awaited.
 META_UNVERIFIED_SINCE = b"unverified_since"
-# The time (u64) at which the latest leader started. From level 2 on.
+# The time (u64) at which the latest leader started.
 META_LEADER_STARTED = b"leader_started"
-# The last key of `extras` that the migration in state/rules/job_keys/outdating.py has read.
-META_OUTDATING = b"outdating"
-# The last keys of `bulk_actions` and of `audit` that the migration in state/rules/search_texts.py has read.
-META_HIDING_IN_ACTIONS = b"hiding_in_actions"
-META_HIDING_IN_AUDIT = b"hiding_in_audit"
 META_SHARD_OWNERS = b"shard_owners"
 # Prefix, then a job's id: the job was cancelled with more executions than one command could scan, or is a named
 # schedule that was paused or removed during a run. Its remaining unfinished executions are not leased. For a schedule,
 # that applies only up to the execution whose id is the value.
 META_CANCELLING = b"cancelling"
 META_REFUSED = b"refused"
-# Prefix, then a group of named schedules: their number (u64); see jobs/schedule_records.py. From level 7 on.
+# Prefix, then a group of named schedules: their number (u64); see jobs/schedule_records.py.
 META_SCHEDULE_GROUP = b"schedule_group"
 # Prefix, then a job's id: its unfinished executions are listed in the table `unfinished`, although its overlap policy
 # does not normally need that list. A replay can cause this.
 META_TRACKED = b"tracked"
-# Prefix, then a job's id: it has deferred executions, or stopping handlers that count against its overlap policy. From
-# level 6 on; see state/rules/occurrences/deferral.py.
+# Prefix, then a job's id: it has deferred executions, or stopping handlers that count against its overlap policy.
+# See state/rules/occurrences/deferral.py.
 META_DEFERRING = b"deferring"
 # Prefix, then a job's id: the ids of its predecessors, the replaced jobs whose runs count for its overlap policy.
 META_SUCCESSOR = b"heir"  # released name
@@ -53,19 +47,11 @@ META_KEEP_TICKS = b"keep_ticks"
 META_STAMPING = b"stamping"
 # The position of the scan that fills the expiry index; see state/rules/retention/reindexing.py.
 META_REINDEXING = b"reindexing"
-# The default `max_executions` (u64) of the latest Reclaim; absent means 0. From level 4 on.
+# The default `max_executions` (u64) of the latest Reclaim; absent means 0.
 META_MAX_EXECUTIONS = b"max_executions"
-# The position of retention's current pass; absent between passes. Only levels 1 to 3 make passes.
-META_RECLAIM = b"reclaim"
-# The position of retention's secondary pass. It cleans the tables other than that of executions, so that they need not
-# wait while the main pass scans executions.
-META_RECLAIM_ASIDE = b"reclaim_aside"
 # The execution (u64) at which retention resumes its scan for executions that are older than the cluster's default
 # retention age.
 META_RECLAIMED_UNTIL = b"reclaimed_until"
-# rows.RETENTION: the shortest retention age of any profile, and whether any profile limits the number of executions.
-# Only levels 1 to 3 use it.
-META_RETENTION = b"retention"
 # An empty row, which exists once any job has had the setting `fifo`.
 META_FIFO = b"fifo"
 # The position of the scan for jobs whose next tick was removed from their schedule's tick table, as after a change of a
@@ -79,7 +65,7 @@ META_RESTAMP_AFTER = b"restamp_after"
 META_EARLY = b"early"
 # Prefix, then a schedule's id: its Lookback (two u64; state/memory/ticks.py); absent for the shortest.
 META_LOOKBACK = b"lookback"
-# Present until the scan of META_RESTAMPING has noted the lookbacks of the jobs from before level 4.
+# Present until the scan of META_RESTAMPING has noted the lookbacks of the jobs that earlier releases created.
 META_UNKNOWN_LOOKBACKS = b"unknown_lookbacks"
 # Prefix, then a schedule's id and a time (u64): the leader must not omit the ticks around that time from the table.
 META_TICK_PIN = b"tick_pin"
@@ -88,34 +74,30 @@ META_MEMBERSHIP = b"membership"
 META_REMOVED = b"removed_executions"
 # The id (u64) of the newest backfill.
 META_BACKFILLS = b"backfills"
-# Prefix, then a grant's name: the grant, as a serialized internal.v1.PutGrant. From level 3 on.
+# Prefix, then a grant's name: the grant, as a serialized internal.v1.PutGrant.
 META_GRANT = b"grant/"
 # Prefix, then a token's hash: the token has been revoked or replaced. After a replacement the value is empty. After a
 # revocation it is the former internal.v1.PutGrant, with the time of the revocation as the grant's create_time. The row
-# is deleted when the token gets a grant again. From level 4 on.
+# is deleted when the token gets a grant again.
 META_REVOKED_TOKEN = b"revoked_token/"
-# A value of raftsched.v1.AccessMode (u8); absent means open. The row can exist from level 3 on.
+# A value of raftsched.v1.AccessMode (u8); absent means open.
 META_ACCESS_MODE = b"access_mode"
-# Prefix, then an open session's id: the only namespace from which it may lease. From level 3 on.
+# Prefix, then an open session's id: the only namespace from which it may lease.
 META_SESSION_NAMESPACE = b"session_namespace"
 # Prefix, then the id of an open session that accepts large payloads. The value is empty.
 META_SESSION_LARGE = b"session_large"
-# Prefix, then an open session's id: its worker's number of slots (u32). From level 6 on.
+# Prefix, then an open session's id: its worker's number of slots (u32).
 META_SESSION_SLOTS = b"session_slots"
-# Prefixes of the rows in queues/circuit_rows.py, and the serialized CircuitSettings, if any. From level 7 on.
+# Prefixes of the rows in queues/circuit_rows.py, and the serialized CircuitSettings, if any.
 META_WORK_CIRCUIT = b"work_circuit"
 META_WORKER_CIRCUIT = b"worker_circuit"
 META_CIRCUIT_SETTINGS = b"circuit_settings"
-# Prefixes of the rows in earlier/outlier_rows.py. Only at level 6.
-META_FAILURE_WINDOWS = b"failure_windows"
-META_EJECTION = b"ejection"
-# Prefix, then an open session's id: its handler_rows.SlotPoolRow. From level 6 on.
+# Prefix, then an open session's id: its handler_rows.SlotPoolRow.
 META_SESSION_POOL = b"session_pool"
-# Present once the ready queue keeps each namespace in separate lanes, which begins when the first worker that is
-# restricted to one namespace connects. The value is MOVING while executions may remain in the older lanes that
-# namespaces shared, and then empty.
+# Present once firing distinguishes the lanes of namespaces, which begins when the first worker that is restricted to
+# one namespace connects. The value is MOVING at first, and then empty; see state/rules/executions/namespace_lanes.py.
 META_LANES_BY_NAMESPACE = b"lanes_by_namespace"
-# An empty row. The ids of profiles have wrapped around while profiles from before level 4 existed.
+# An empty row. The ids of profiles have wrapped around while whole rows (jobs/profile_rows.py) existed.
 META_WHOLE_PROFILES = b"whole_profiles"
 MOVING = b"\x01"
 
@@ -150,15 +132,18 @@ def meta_stamping(schedule: int) -> bytes:
 
 
 def meta_cursor(prefix: bytes) -> bytes:
-    """Returns the key of the round-robin cursor of a queue, priority or tenant queue. limit_rows.py has the values."""
+    """Returns the key of a round-robin cursor, a row that earlier releases wrote. Only the sweep still visits these.
+
+    `prefix` is the beginning of a lane's key (queues/lane_keys.py), up to its queue, priority or tenant.
+    """
     return b"turn" + prefix
 
 
 def meta_sole_lane(queue: int) -> bytes:
     """Returns the key of the row that records whether all jobs that a queue ever had belong to one lane.
 
-    The value is that lane's key without its first field, the queue; or empty if there are several lanes. A value
-    written before level 3 has only the lane's priority and tenant.
+    The value is that lane's key without its first field, the queue; or empty if there are several lanes. Rows that
+    earlier releases wrote may have only the lane's priority and tenant.
     """
     return b"share" + pack_small_id(queue)
 

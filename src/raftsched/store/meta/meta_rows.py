@@ -56,7 +56,7 @@ class StateRow:
     dead_letters: int = 0
     leased: int = 0
     jobs_cancelled: int = 0
-    # The number of entries and commands that could not be decoded, or are unknown at the cluster's level.
+    # The number of entries and commands that could not be decoded, or are unknown.
     unintelligible: int = 0
 
     def pack(self) -> bytes:

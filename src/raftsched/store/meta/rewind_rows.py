@@ -1,4 +1,4 @@
-"""The rows in the table `meta` about rewinds, which exist from level 2 on.
+"""The rows in the table `meta` about rewinds.
 
 A *rewind* sets the replicated clock back after it has run ahead. A sweep then repairs the stored times, in bounded
 slices (state/commands/rewind/).

@@ -1,6 +1,6 @@
 """The rows in `meta` of the mark-and-sweep collection that removes unused profiles, schedules and names.
 
-They exist from level 2 on. state/commands/sweep.py has the algorithm.
+state/commands/sweep.py has the algorithm.
 """
 
 import hashlib

@@ -1,4 +1,4 @@
-"""The layout of the table `handler_history`, which has each handler's statistics over time. From level 6 on.
+"""The layout of the table `handler_history`, which has each handler's statistics over time.
 
     FIGURES, namespace, a zero byte, handler -> standing, time of the last write u64, first time u64, cells u64 each
     standing, time of the last write u64, namespace, a zero byte, handler -> empty

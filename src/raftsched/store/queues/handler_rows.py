@@ -1,4 +1,4 @@
-"""The layout of the table `session_handlers`, which records the handlers that each worker has. From level 2 on."""
+"""The layout of the table `session_handlers`, which records the handlers that each worker has."""
 
 import struct
 from dataclasses import dataclass

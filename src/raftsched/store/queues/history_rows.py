@@ -4,7 +4,7 @@
     (start of the bucket u64, a zero byte, batch u64) -> empty
 
 Each node adds the times that it has measured with RecordTimings commands. `batch` identifies such a command, and its
-row keeps a duplicate from being counted twice. The table exists from level 3 on.
+row keeps a duplicate from being counted twice.
 """
 
 import struct

@@ -1,4 +1,4 @@
-"""The layouts of concurrency and rate limits, and of the scheduler's round-robin cursors."""
+"""The layouts of concurrency and rate limits."""
 
 import struct
 from dataclasses import dataclass
@@ -16,14 +16,6 @@ _IS_DEFAULT, _CIRCUIT_BREAKER, _IGNORE_STREAKS = 1, 2, 4
 # buckets: slot u64 -> time at which it is full u144 | time of the next token if it is empty, or 0, u80
 #   slot with id 0 -> how far the clock of that scope's buckets is ahead u224. See state/scheduler/buckets.py.
 BUCKET_BYTES, BUCKET_REFILL_BITS = 28, 80
-
-# meta: meta_keys.meta_cursor(prefix) -> a cursor, whose layout depends on the prefix:
-#   queue: executions leased since a priority below the highest was last served u8, 255 - that priority u8
-#   priority: the tenant served last u32, how many executions it has had of those that its weight allows in one round
-#     u32 (0: all of them)
-#   tenant queue: the rest of the key of the lane served last; not written while the tenant has only one lane
-QUEUE_CURSOR = struct.Struct(">BB")
-TENANT_CURSOR = struct.Struct(">4sI")
 
 
 def burst_of(rate: int, burst: int) -> int:
@@ -46,7 +38,7 @@ class LimitRow:
     at_ms: int
     # The interned id of the queue, tenant or handler.
     id: int
-    # Whether this is the tenants' default limit (level 4). Its `id` is that of the empty tenant, which is exempt.
+    # Whether this is the tenants' default limit. Its `id` is that of the empty tenant, which is exempt.
     is_default: bool = False
     circuit_breaker: bool = False
     ignore_streaks: bool = False

@@ -3,7 +3,7 @@
 import struct
 from dataclasses import dataclass
 
-# queue_pauses: name utf-8 -> paused_ms u64, length of the caller u16, caller utf-8, note utf-8. From level 2 on.
+# queue_pauses: name utf-8 -> paused_ms u64, length of the caller u16, caller utf-8, note utf-8.
 _PAUSE = struct.Struct(">QH")
 
 

@@ -1,4 +1,4 @@
-"""The layout of the ready queue from level 4 on: appended ready blocks of executions, and the leases' cursors.
+"""The layout of the ready queue: appended ready blocks of executions, and the leases' cursors.
 
     ready_blocks: number u64 -> ready_ms u64, rewrite_at u32, suspicion u8, then a READY record for each execution
     ready_cursors: (suspicion u8, queue u32, rank u8, digest of a worker group, owner i64) -> position u160
@@ -42,9 +42,9 @@ READY = np.dtype(
     ]
 )
 LOWEST_RANK = 255
-# From level 5 on, this flag in `concurrency_limit` puts an execution into a lane for large payloads.
+# This flag in `concurrency_limit` puts an execution into a lane for large payloads.
 LARGE_LANE = 1 << 31
-# From level 6 on, this one puts it into a lane for jobs with the setting `fifo`.
+# This one puts it into a lane for jobs with the setting `fifo`.
 FIFO_LANE = 1 << 30
 LANE_FLAGS = LARGE_LANE | FIFO_LANE
 BLOCK_HEAD = struct.Struct(">QIB")

@@ -24,14 +24,14 @@ RULES = b"r"
 WINDOWS = b"w"
 # (name) -> AlertChannel
 CHANNELS = b"c"
-# (the name of a channel) -> ChannelHealth. From level 3 on.
+# (the name of a channel) -> ChannelHealth.
 HEALTH = b"h"
 # (id u64) -> Alert. The id's top bit is set unless the alert is a cluster alarm, so that alarms sort first.
 OPEN = b"o"
 # (the id of an open alert u64) -> a SENT for each recent repeat that counts against one of the alert's allowances, and
-# for each line that it has sent recently. From level 8 on.
+# for each line that it has sent recently.
 ALLOWANCE = b"a"
-# (the id of a crontab line's open alert about overlaps u64) -> LAST_SKIP. From level 8 on.
+# (the id of a crontab line's open alert about overlaps u64) -> LAST_SKIP.
 LAST_SKIPS = b"s"
 # (number u64, in order of resolution) -> Alert
 RESOLVED = b"x"

@@ -1,4 +1,4 @@
-"""The keys and rows of the audit trail, which exists from level 2 on.
+"""The keys and rows of the audit trail.
 
     audit, audit_creates: record id u64 -> Head, then a serialized raftsched.v1.AuditRecord
     audit_links: (subject, record id) -> empty
@@ -67,15 +67,12 @@ def job_subject(job: int) -> bytes:
 
 
 def namespace_subject(namespace: str) -> bytes:
-    """Returns a namespace's subject.
-
-    From level 3 on, a record that concerns several namespaces is linked under each.
-    """
+    """Returns a namespace's subject. A record that concerns several namespaces is linked under each."""
     return NAMESPACE_SUBJECTS + keys.digest_key([namespace.encode()])[: keys.ID_BYTES]
 
 
 def name_subject(namespace: str, name: str) -> bytes:
-    """Returns a job name's subject. From level 3 on, it links the records in which a job takes or loses the name."""
+    """Returns a job name's subject. It links the records in which a job takes or loses the name."""
     return b"h" + keys.job_name(namespace, name)[: keys.ID_BYTES]
 
 

@@ -1,4 +1,4 @@
-"""The rows of the table `expiry`, the expiry index. It exists from level 4 on; state/rules/expiry.py writes it.
+"""The rows of the table `expiry`, the expiry index. state/rules/expiry.py writes it.
 
     a check: (Timing u8, time_ms u64, Check u8, its first number u64) -> its numbers, u64 each
     a waiter: (Awaited u8, job u64, a number u64, the waiting execution u64) -> empty

@@ -6,8 +6,8 @@ It has one row for each Raft entry that produced events.
     meta: META_FEED -> FeedHead
 
 A *section* has the events of one type and one *source*: a namespace, queue and handler. Sections store names instead of
-interned ids, so they stay readable after their jobs are removed. From level 3 on, a *mixed section* has executions of
-many sources, and readers get it as one plain section for each source.
+interned ids, so they stay readable after their jobs are removed. A *mixed section* has executions of many sources, and
+readers get it as one plain section for each source.
 """
 
 import json

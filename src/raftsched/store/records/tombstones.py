@@ -1,4 +1,4 @@
-"""The table `tombstones`: which removed executions and one-off jobs had succeeded. From level 6 on.
+"""The table `tombstones`: which removed executions and one-off jobs had succeeded.
 
     JOB or EXECUTION, id // PAGE_IDS u64 -> a page: written_ms u64, bits u8, a code of that many bits for each id, texts
     _BY_TIME, written_ms u64, the page's key -> empty

@@ -1,15 +1,16 @@
 """Reads and removes the rows that earlier releases wrote, and that no migration rewrites.
 
-A settled state (store/settled.py) can hold them for as long as retention keeps their executions. Nothing creates such
-rows any more. The only writes here remove executions from them, and store the remainder again.
+A settled state (store/settled.py) can hold them for as long as retention keeps their executions. No execution enters
+them any more. The only writes here remove executions, and store the remainder again.
 
-| Module          | Rows                                                                                           |
-|-----------------|------------------------------------------------------------------------------------------------|
-| `columns.py`    | segments of executions: the values of `execution_columns`, and some of `shared_attempts`       |
-| `executions.py` | the tables `executions`, `execution_columns` and `results`                                     |
-| `migration.py`  | none itself: it moves an execution from those tables into an execution block, at its next change |
+| Module          | Rows                                                                                     |
+|-----------------|------------------------------------------------------------------------------------------|
+| `columns.py`    | segments of executions: the values of `execution_columns`, and some of `shared_attempts` |
+| `executions.py` | the tables `executions`, `execution_columns` and `results`                               |
+| `migration.py`  | moves an execution from those tables into an execution block, at its next change         |
 
-Other rows of earlier releases differ so little from today's that their table's own module reads both forms:
+Other rows of earlier releases differ so little from today's that their table's own module reads both forms. The main
+ones are:
 
 | Module                           | Rows                                                    |
 |----------------------------------|---------------------------------------------------------|

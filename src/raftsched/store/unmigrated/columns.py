@@ -169,6 +169,7 @@ def _join(group: Sequence[Segment]) -> Segment:
         _join_column([(one.heads, one.count) for one in group], HEAD_BYTES),
         group[0].state,
         _join_column([(one.times, one.count) for one in group], TIMES_BYTES),
+        b"",
     )
 
 

@@ -362,7 +362,7 @@ class MixedDay:
         while node.machine.sweep_is_due():
             node.do(command_pb2.Sweep(limit=5_000))
         self.follow()
-        tables = ("jobs", "executions", "extras", "waits", "profiles", "schedules", "interned", "worker_group_cursors")
+        tables = ("jobs", "executions", "extras", "waits", "profiles", "schedules", "interned")
         left = [name for name in tables if node.table(name)]
         assert not left, f"rows are left in {left}"
 
