@@ -1,4 +1,4 @@
-"""The due index behaves like a sorted set of keys, also on rows that an earlier level wrote."""
+"""The due index behaves like a sorted set of keys, also on rows that earlier releases wrote."""
 
 import random
 from collections.abc import Iterator
@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from raftsched.node.conversion.archive import sealed_module
 from raftsched.store import arrays, keys, rows
 from raftsched.store.due import ranges, reading
 from raftsched.store.due.ranges import CHUNK_RANGES, POSITION, RANGE_BYTES
 from raftsched.store.due.writing import DueIndex
-from raftsched.store.unmigrated.due_rows import DueIndexOfLevel3
 from raftsched.store.environment import Store
 from raftsched.store.writer import Writer
 from tests.soak import seeds
@@ -38,7 +38,8 @@ class Comparison:
 
     def __init__(self, writer: Writer, seed: int) -> None:
         self.writer, self.rng = writer, random.Random(seed)
-        self.index: DueIndex = DueIndexOfLevel3(writer)
+        # It begins with the writer of rows that have one range each.
+        self.index: DueIndex = sealed_module("store.earlier.due_rows").DueIndexOfLevel3(writer)
         self.entry_types: dict[bytes, bytes] = {}
         self.executions = count(1)
 

@@ -91,7 +91,7 @@ def test_a_closed_store_opens_as_it_was_committed(tmp_path: Path) -> None:
     store.commit()
     put(store, b"b")
     store.close()
-    store = Store(tmp_path / "store", map_size=MAP_SIZE)
+    store = Store(tmp_path / "store", map_size=MAP_SIZE, any_level=True)
     assert jobs(store) == [b"a"]
     store.close()
 

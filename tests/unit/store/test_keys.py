@@ -36,10 +36,9 @@ def test_the_fields_of_a_due_key_read_back(job: int, due_ms: int, execution: int
 
 
 @given(IDS, TIMES, TIMES)
-def test_the_bounds_of_a_time_enclose_its_due_rows(job: int, due_ms: int, other_ms: int) -> None:
+def test_the_bound_of_a_time_follows_its_due_rows(job: int, due_ms: int, other_ms: int) -> None:
     key, shard = keys.due(job, due_ms, keys.MAX_ID), keys.shard_of(job)
     assert (key < keys.due_until(shard, other_ms)) == (due_ms <= other_ms)
-    assert (key >= keys.due_from(shard, other_ms)) == (due_ms >= other_ms)
 
 
 def test_runs_of_64_ids_go_to_the_shards_round_robin() -> None:
@@ -62,7 +61,6 @@ def test_lanes_sort_by_queue_then_from_the_highest_priority_down() -> None:
     ] * 6
     lane = lane_keys.lane(1, 9, 2, 3, 4, 5)
     assert (len(lane), lane_keys.lane_limited(lane + keys.pack_id(7))) == (lane_keys.LANE_BYTES, (3, 4, 5))
-    assert (lane + keys.pack_id(7))[lane_keys.RANGE_FIRST] == keys.pack_id(7)
 
 
 @given(st.binary(max_size=4), st.binary(max_size=6))

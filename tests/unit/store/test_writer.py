@@ -1,12 +1,11 @@
+import hashlib
 import random
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
-from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
-from raftsched.state.earlier.components import components_at
 from raftsched.store.environment import Store
 from raftsched.store.writer import Writer
 
@@ -93,13 +92,7 @@ CALLS: list[Callable[[Writer], object]] = [
 ]
 
 
-def set_level(writer: Writer, level: int) -> None:
-    writer.new_hash = components_at(level, writer).new_hash
-
-
-@pytest.mark.parametrize("level", [levels.LEVEL_3, levels.LEVEL_4])
-def test_different_changes_have_different_digests(writer: Writer, level: int) -> None:
-    set_level(writer, level)
+def test_different_changes_have_different_digests(writer: Writer) -> None:
     digests = set()
     for call in CALLS:
         writer.put_many(writer.tables.jobs, KEYS, VALUES)
@@ -109,10 +102,7 @@ def test_different_changes_have_different_digests(writer: Writer, level: int) ->
     assert len(digests) == len(CALLS)
 
 
-@pytest.mark.parametrize("level", [levels.LEVEL_3, levels.LEVEL_4])
-def test_reading_deleting_nothing_and_uncounted_writes_leave_the_digest(writer: Writer, level: int) -> None:
-    set_level(writer, level)
-    writer.take_digest()
+def test_reading_deleting_nothing_and_uncounted_writes_leave_the_digest(writer: Writer) -> None:
     nothing = writer.take_digest()
     writer.get_many(writer.tables.jobs, KEYS)
     writer.delete(writer.tables.jobs, b"none")
@@ -122,12 +112,8 @@ def test_reading_deleting_nothing_and_uncounted_writes_leave_the_digest(writer: 
     assert writer.take_digest(b"salt") != nothing
 
 
-def test_the_hash_function_changes_after_the_rise_to_level_4_with_or_without_a_restart(
-    store: Store, writer: Writer
-) -> None:
-    set_level(writer, levels.LEVEL_3)
-    writer.take_digest()
-    set_level(writer, levels.LEVEL_4)
+def test_another_hash_function_serves_only_one_digest(store: Store, writer: Writer) -> None:
+    writer.use_hash_once(hashlib.sha256())
     # The published hashes of the empty input: the first half of SHA-256, and XXH3 with 128 bits.
     assert writer.take_digest().hex() == "e3b0c44298fc1c149afbf4c8996fb924"
     assert writer.take_digest().hex() == Writer(store).take_digest().hex() == "99aa06d3014798d86001c324468d497f"
@@ -139,17 +125,6 @@ def test_written_rows_are_counted(writer: Writer) -> None:
     writer.put_same(writer.tables.due, KEYS, b"")
     writer.delete_many(writer.tables.due, KEYS[:3])
     assert writer.written_rows == 1 + len(KEYS) * 2 + 3
-
-
-@pytest.mark.parametrize("counts", [[8, 1, 5], [1] * 14])
-@pytest.mark.parametrize("missing", [0, 2, 4, 8, 19])
-def test_consecutive_keys_are_read_in_runs_and_must_all_exist(writer: Writer, counts: list[int], missing: int) -> None:
-    jobs, wanted = writer.tables.jobs, [*KEYS[12:], KEYS[8], *KEYS[:5]]
-    writer.put_many(jobs, KEYS, VALUES)
-    assert writer.get_consecutive(jobs, wanted, counts) == [key * 3 for key in wanted]
-    writer.delete(jobs, KEYS[missing])
-    with pytest.raises(ImpossibleState):
-        writer.get_consecutive(jobs, wanted, counts)
 
 
 def test_has_rows_follows_every_write_commit_and_abort(store: Store, writer: Writer) -> None:

@@ -10,10 +10,9 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from raftsched.model import levels
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store import keys
-from raftsched.store.checksums import coverage, migration
+from raftsched.store.checksums import coverage, new_store
 from raftsched.store.checksums.layout import CHUNK_BYTES
 from raftsched.store.content import content_hash
 from raftsched.store.cursors import rows_beyond
@@ -46,9 +45,9 @@ def fill(store: Store, name: str, rng: random.Random) -> Table:
 def add_checksums(store: Store) -> None:
     """As in a node, the format rises first. Only it shows that a row with the checksums' position must exist."""
     writer = Writer(store)
-    writer.put(store.tables.meta, META_FORMAT, keys.pack_small_id(format_of_level(levels.CHECKSUMS)))
+    writer.put(store.tables.meta, META_FORMAT, keys.pack_small_id(format_of_level(coverage.FIRST_LEVEL)))
     writer.set_checksum_position(coverage.START)
-    migration.advance(Writer(store), 10_000)
+    new_store.add_checksums(writer)
     store.commit()
 
 
@@ -144,16 +143,6 @@ def test_worse_corruption_is_kept_only_on_request(store: Store, tmp_path: Path) 
         assert Writer(scratch).get(scratch.tables.payloads, KEYS[7]) == b"pay 9999"
 
 
-@pytest.mark.parametrize("size", [20, 100, 400, 900])
-def test_the_migration_leaves_pages_well_filled(store: Store, size: int) -> None:
-    writer, count = Writer(store), 5_000
-    writer.put_many(store.tables.jobs, [*map(keys.pack_id, range(count))], [bytes(size)] * count, append=True)
-    before = writer.view().used_bytes
-    while not writer.has_all_checksums:
-        migration.advance(writer, 1_000)
-    assert writer.view().used_bytes < 1.35 * before
-
-
 def test_a_verified_gap_never_hides_a_row_that_is_written_into_it(store: Store) -> None:
     add_checksums(store)
     writer = Writer(store)
@@ -174,4 +163,3 @@ def test_a_verified_gap_never_hides_a_row_that_is_written_into_it(store: Store) 
             present = {*committed}
         else:
             assert writer.get(table, key) == (b"x" if key in present else None)
-    assert writer.has_all_checksums

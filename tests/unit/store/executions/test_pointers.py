@@ -27,22 +27,18 @@ def test_a_backlog_with_a_page_for_each_execution_is_read_in_parts(tmp_path: Pat
 
 
 @pytest.mark.parametrize("logged_before", [0, 10])
-def test_a_checkpoint_has_the_same_effect_whether_or_not_its_last_entries_were_logged(
-    tmp_path: Path, logged_before: int
-) -> None:
-    ids, rows_written = arrays.id_range(1, FEWEST_ENTRIES), {}
-    for logs_all in (True, False):
-        with closing(Store(tmp_path / str(logs_all), map_size=1 << 26)) as store:
-            pointers = Pointers(writer := Writer(store))
-            writer.logs_all_pointers = logs_all
-            pointers.put_in_pages(ids, ids + 1_000)
-            if logged_before:
-                pointers.change(ids[:logged_before], ids[:logged_before] + 2_000)
-                assert writer.has_rows(store.tables.pointer_log)
-            pointers.change(ids, ids + 3_000)
-            assert pointers.needs_checkpoint
-            assert sorted(pointers.checkpoint()) == [*ids + 1_000, *ids[:logged_before] + 2_000]
-            assert not writer.has_rows(store.tables.pointer_log)
-            assert pointers.get_many(ids).tolist() == pointers.in_pages(ids).tolist() == (ids + 3_000).tolist()
-            rows_written[logs_all] = writer.written_rows
-    assert rows_written[False] < rows_written[True]
+def test_a_checkpoint_also_takes_the_last_entries_which_are_never_logged(tmp_path: Path, logged_before: int) -> None:
+    ids = arrays.id_range(1, FEWEST_ENTRIES)
+    with closing(Store(tmp_path, map_size=1 << 26)) as store:
+        pointers = Pointers(writer := Writer(store))
+        pointers.put_in_pages(ids, ids + 1_000)
+        if logged_before:
+            pointers.change(ids[:logged_before], ids[:logged_before] + 2_000)
+            assert writer.has_rows(store.tables.pointer_log)
+        rows_before = writer.written_rows
+        pointers.change(ids, ids + 3_000)
+        assert pointers.needs_checkpoint
+        assert writer.written_rows == rows_before
+        assert sorted(pointers.checkpoint()) == [*ids + 1_000, *ids[:logged_before] + 2_000]
+        assert not writer.has_rows(store.tables.pointer_log)
+        assert pointers.get_many(ids).tolist() == pointers.in_pages(ids).tolist() == (ids + 3_000).tolist()

@@ -2,24 +2,26 @@
 
 import random
 from collections.abc import Iterator
+from contextlib import closing, contextmanager, nullcontext
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, StoreCorrupt
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.earlier.components import components_at
+from raftsched.node.conversion.archive import sealed_module
 from raftsched.store import arrays, keys, rows
-from raftsched.store.checksums import migration
+from raftsched.store.checksums import new_store
 from raftsched.store.content import content_hash
-from raftsched.store.unmigrated.executions import GroupWriter
 from raftsched.store.environment import Store
 from raftsched.store.executions import blocks, cache, pointers, repacking, values
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.unmigrated.migration import open_executions
 from raftsched.store.writer import Writer
 from tests.soak import seeds
+from tests.unit.store.support import NoEvents, sealed_writer
 
 TABLES = (
     "execution_blocks",
@@ -34,34 +36,46 @@ ERRORS = ("", "no user 17\n  at line 1", "no user 4\n  at line 1", "größer\n\n
 UNFINISHED = (ExecutionState.PENDING, ExecutionState.LEASED, ExecutionState.FAILED)
 
 
-class NoEvents:
-    def execution(self, *_: object) -> None: ...
-
-    def executions(self, *_: object) -> None: ...
-
-
 class Kept:
     """A store, and what it should hold."""
 
     def __init__(self, directory: Path, seed: int = 0) -> None:
-        self.store, self.rng = Store(directory, durable=False), random.Random(seed)
-        self.writer = Writer(self.store)
+        self.directory, self.rng = directory, random.Random(seed)
         self.rows: dict[int, bytes] = {}
         self.results: dict[int, bytes] = {}
         self.newest = 0
-        self.level = levels.HIGHEST
+        self.writes_whole_blocks = False
+        self.open_live()
+
+    def open_live(self) -> None:
+        self.store = Store(self.directory, durable=False)
+        self.writer = Writer(self.store)
         self.restart()
 
     def restart(self) -> None:
         self.store.commit()
         self.store.abort()
-        self.executions = components_at(self.level, self.writer).executions(self.writer, NoEvents())
+        self.executions = open_executions(self.writer, NoEvents())
 
-    def rise(self) -> None:
-        self.level = levels.HIGHEST
-        self.restart()
-        self.executions.checkpoint()
-        self.executions.repacker.begin_migration()
+    @contextmanager
+    def sealed(self, module: str, name: str) -> Iterator[Any]:
+        """Lets this class of the sealed code write the executions, and yields the sealed writer."""
+        self.store.commit()
+        self.store.close()
+        with sealed_writer(self.directory) as writer:
+            self.executions = getattr(sealed_module(module), name)(writer, NoEvents())
+            yield writer
+        self.open_live()
+
+    @contextmanager
+    def as_whole_blocks(self) -> Iterator[None]:
+        """Writes blocks with their results and errors inside, and then begins their repacking."""
+        self.writes_whole_blocks = True
+        with self.sealed("store.earlier.whole_blocks", "ExecutionsOfLevel4"):
+            yield
+            self.executions.checkpoint()
+            self.executions.repacker.begin_migration()
+        self.writes_whole_blocks = False
 
     def repack(self) -> None:
         while self.executions.repacker.has_work:
@@ -110,7 +124,7 @@ class Kept:
                 self.delete(some)
             case 4:
                 executions.compact(count)
-            case 5 | 6 if self.level >= levels.REPACKING and executions.repacker.has_work:
+            case 5 | 6 if not self.writes_whole_blocks and executions.repacker.has_work:
                 executions.repacker.advance(10 * count)
             case _:
                 for item in self.new(min(count, 50)).items():
@@ -157,16 +171,30 @@ def kept(tmp_path: Path) -> Iterator[Kept]:
     made.store.close()
 
 
+def with_every_form(directory: Path, seed: int) -> Kept:
+    """Returns a store that has executions in rows, in columns and in whole blocks."""
+    kept = Kept(directory, seed)
+    kept.store.close()
+    unmigrated = kept.new(300)
+    with sealed_writer(directory) as writer:
+        old_writer = sealed_module("store.earlier.executions").GroupWriter(writer)
+        old_writer.put_many(unmigrated.execution_keys(), unmigrated.rows())
+    kept.open_live()
+    assert kept.stored("executions")
+    assert kept.stored("execution_columns")
+    with kept.as_whole_blocks():
+        for _ in range(20):
+            kept.step()
+            kept.executions.flush()
+    new_store.add_checksums(kept.writer)
+    kept.writer.take_digest()
+    return kept
+
+
 def run(directory: Path, seed: int, restart_share: float) -> tuple[bytes, bytes]:
-    """Changes a store of level 3 at levels 4 and 5, then deletes all. Returns the digest and a content hash."""
-    kept, own_rng = Kept(directory, seed), random.Random(restart_share)
-    earlier = kept.new(300)
-    GroupWriter(kept.writer).put_many(earlier.execution_keys(), earlier.rows())
-    kept.level = levels.LEVEL_4
-    kept.restart()
-    for step in range(60):
-        if step == 20:
-            kept.rise()
+    """Changes a store, then deletes all. Returns the digest and a content hash."""
+    kept, own_rng = with_every_form(directory, seed), random.Random(restart_share)
+    for _ in range(40):
         kept.step()
         kept.check_lookups(kept.executions, own_rng)
         kept.executions.flush()
@@ -193,6 +221,24 @@ def test_neither_restarts_nor_the_cache_change_what_is_stored_and_read(
     monkeypatch.setattr(cache, "MOST_SLOTS", 128)
     monkeypatch.setattr(cache, "MOST_TAIL_BYTES", 20_000)
     assert run(tmp_path / "other", seed, restart_share=0.25) == undisturbed
+
+
+@pytest.mark.parametrize("seed", seeds(2, 60))
+def test_every_form_is_changed_with_the_writes_of_the_previous_release(tmp_path: Path, seed: int) -> None:
+    def change(kept: Kept, writer: Any) -> tuple[bytes, int]:
+        before = writer.written_rows
+        for _ in range(30):
+            kept.step()
+            kept.executions.flush()
+        kept.delete(list(kept.rows)[::2])
+        return writer.take_digest(), writer.written_rows - before
+
+    live, previous = with_every_form(tmp_path / "live", seed), with_every_form(tmp_path / "previous", seed)
+    with closing(live.store):
+        with previous.sealed("store.earlier.migration", "MigratingExecutions") as writer:
+            assert change(live, live.writer) == change(previous, writer)
+        with closing(previous.store):
+            assert live.stored(*TABLES, "execution_columns") == previous.stored(*TABLES, "execution_columns")
 
 
 def test_the_cache_keeps_its_executions_when_it_grows_and_is_emptied_when_it_shrinks(kept: Kept) -> None:
@@ -234,16 +280,15 @@ def test_scattered_changes_leave_the_pages_alone_until_each_has_several(kept: Ke
     assert not kept.stored("pointer_log")
 
 
-@pytest.mark.parametrize("level", [levels.LEVEL_4, levels.HIGHEST])
+@pytest.mark.parametrize("is_whole", [False, True])
 @pytest.mark.parametrize("size", [300, 20_000])
 def test_a_record_is_read_without_results_and_a_result_without_its_neighbours(
-    kept: Kept, level: int, size: int
+    kept: Kept, is_whole: bool, size: int
 ) -> None:
-    kept.level = level
-    kept.restart()
-    kept.executions.append(batch := kept.new(100).changed(tails={}))
     results = [kept.rng.randbytes(size) for _ in range(100)]
-    kept.executions.write(batch.changed(status=ExecutionState.SUCCEEDED), results)
+    with kept.as_whole_blocks() if is_whole else nullcontext():
+        kept.executions.append(batch := kept.new(100).changed(tails={}))
+        kept.executions.write(batch.changed(status=ExecutionState.SUCCEEDED), results)
     view = kept.writer.view()
     assert ExecutionReader(view).get(keys.pack_id(50))
     assert view.read_bytes <= 4_096
@@ -263,12 +308,16 @@ def test_records_are_read_without_errors_and_an_error_with_few_others(kept: Kept
 
 
 @pytest.mark.parametrize("size", [794, 795, 798, 799, 1_400, 2_100, 4_077, 4_079, 4_080, 4_081, 8_200, 16_384, 16_385])
-@pytest.mark.parametrize("has_checksums", [False, True])
-def test_a_value_takes_at_most_a_quarter_more_than_its_size(kept: Kept, size: int, has_checksums: bool) -> None:
-    if has_checksums:
-        migration.advance(kept.writer, 1_000)
+@pytest.mark.parametrize("leaves_room", [False, True])
+def test_a_value_takes_at_most_a_quarter_more_than_its_size(kept: Kept, size: int, leaves_room: bool) -> None:
     stored = [kept.rng.randbytes(size) for _ in range(200)]
-    references = [*map(values.Reference, values.store_large(kept.writer, stored, 0))]
+    if leaves_room:
+        new_store.add_checksums(kept.writer)
+        written = values.store_large(kept.writer, stored, 0)
+    else:
+        with kept.sealed("store.executions.writing", "Executions") as writer:
+            written = sealed_module("store.executions.values").store_large(writer, stored, 0)
+    references = [*map(values.Reference, written)]
     assert kept.writer.view().used_bytes <= 200 * size * 1.25 + 4 * 4_096
     assert [values.read(kept.writer, one) for one in references] == stored
     values.delete(kept.writer, references)
@@ -292,11 +341,9 @@ def test_a_large_result_leaves_with_its_execution_and_is_never_copied(kept: Kept
 
 
 def test_a_result_that_is_rewritten_just_before_its_migration_is_stored_once(kept: Kept) -> None:
-    kept.level = levels.LEVEL_4
-    kept.restart()
-    kept.executions.append(batch := kept.new(1))
-    kept.executions.write(done := batch.changed(status=ExecutionState.SUCCEEDED), [b"a" * 99])
-    kept.rise()
+    with kept.as_whole_blocks():
+        kept.executions.append(batch := kept.new(1))
+        kept.executions.write(done := batch.changed(status=ExecutionState.SUCCEEDED), [b"a" * 99])
     kept.executions.put(*done.items()[0])
     kept.executions.flush()
     kept.repack()

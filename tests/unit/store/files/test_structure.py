@@ -39,7 +39,7 @@ def filled(path: Path) -> Path:
 
 def read_all(path: Path) -> tuple[dict[str, list[tuple[bytes, bytes]]], bytes, int]:
     """Returns every row, the content hash, and the number of rows hashed."""
-    store = Store(path)
+    store = Store(path, any_level=True)
     try:
         with store.read() as view:
             found = {name: list(view.cursor(getattr(view.tables, name))) for name in TABLE_NAMES}
@@ -60,7 +60,7 @@ def test_an_intact_file_passes(whole: Path) -> None:
 def test_values_that_were_made_shorter_before_they_were_committed_pass(tmp_path: Path) -> None:
     """LMDB keeps their original overflow pages. This happens to a lease that is partly acknowledged at once."""
     path = filled(tmp_path / "store")
-    store = Store(path.parent)
+    store = Store(path.parent, any_level=True)
     writer = Writer(store)
     for table in (writer.tables.leases, writer.tables.payloads):
         for number, size in enumerate((4_020, 20_000, 1)):
@@ -69,7 +69,7 @@ def test_values_that_were_made_shorter_before_they_were_committed_pass(tmp_path:
     store.commit()
     store.close()
     check_structure(path)
-    Store(path.parent).close()
+    Store(path.parent, any_level=True).close()
 
 
 def test_a_missing_empty_or_too_large_file_is_not_checked(tmp_path: Path) -> None:
@@ -189,7 +189,7 @@ def test_a_file_that_lacks_only_pages_that_nothing_uses_is_opened(
     if is_large:
         monkeypatch.setitem(structure.check_structure.__kwdefaults__, "max_bytes", 1)
     before = data.stat().st_size
-    store = Store(data.parent)
+    store = Store(data.parent, any_level=True)
     with store.read() as view:
         assert view.get(view.tables.jobs, b"kept") == b"kept"
     assert data.stat().st_size > before
@@ -207,4 +207,4 @@ def test_a_file_that_lacks_a_page_in_use_is_refused(
     with data.open("r+b") as file:
         file.truncate(data.stat().st_size // 2 // 4096 * 4096)
     with pytest.raises(StoreCorrupt, match="bytes where" if is_large else "corrupt"):
-        Store(data.parent)
+        Store(data.parent, any_level=True)

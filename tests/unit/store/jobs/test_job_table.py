@@ -8,7 +8,6 @@ import pytest
 
 from raftsched.model.errors import ImpossibleState, StoreCorrupt
 from raftsched.store import arrays, id_columns, keys, rows
-from raftsched.store.unmigrated import whole_jobs
 from raftsched.store.environment import Store
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.job_heads import JobHeads, profiles_of
@@ -27,10 +26,13 @@ def any_row(chance: random.Random) -> bytes:
     return rows.JOB.pack(chance.randint(1, 9), *(chance.getrandbits(32) for _ in range(7)), len(name)) + name
 
 
-def append(writer: Writer, first: int, count: int, form: job_table.JobWriter = job_table) -> dict[bytes, bytes]:
+def append(writer: Writer, first: int, count: int, *, as_whole_rows: bool = False) -> dict[bytes, bytes]:
     chance = random.Random(first)
     new = {packed_job: any_row(chance) for packed_job in id_columns.pack_id_range(first, count)}
-    form.append(writer, list(new), list(new.values()))
+    if as_whole_rows:
+        writer.put_many(writer.tables.jobs, list(new), list(new.values()))
+    else:
+        job_table.append(writer, list(new), list(new.values()))
     return new
 
 
@@ -70,7 +72,7 @@ def check_reads(writer: Writer, model: dict[bytes, bytes], asked: list[bytes]) -
 @pytest.mark.parametrize("seed", range(5))
 def test_any_changes_match_a_dict_and_leave_nothing_behind(writer: Writer, seed: int) -> None:
     chance = random.Random(seed)
-    model, following = append(writer, 1, 150, whole_jobs), 151
+    model, following = append(writer, 1, 150, as_whole_rows=True), 151
     check_reads(writer, model, id_columns.pack_id_range(140, 20))
     for _ in range(60):
         model |= append(writer, following, count := chance.choice((1, 1, 1, 2, 32, 70)))
