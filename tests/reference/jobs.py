@@ -228,7 +228,7 @@ class Execution:
 
     @property
     def strict(self) -> bool | None:
-        """Whether its handler is strict. None stands for a worker of 0.4.0."""
+        """Whether its handler is strict. None stands for a worker that ignores journals."""
         return (None, True, False, True, False)[self.job.id % 5]
 
     @property

@@ -60,7 +60,7 @@ class Journals(Deployments):
         """The run begins another call or returns, so it has handled the failures that it got."""
         for entry in execution.family.journal.values():
             is_open = entry.outcome in ("FAILED", "TIMED_OUT") and not entry.is_handled
-            # A worker of 0.4.0 handles no child's failure.
+            # A worker that ignores journals handles no child's failure.
             if is_open and entry.run == execution.run and not (entry.failed_spawns and execution.strict is None):
                 entry.is_handled = True
                 for spawn in entry.failed_spawns:

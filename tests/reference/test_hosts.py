@@ -14,8 +14,8 @@ import pytest
 
 from raftsched.internal.v1.command_pb2 import CloseSession, KeepNotes
 from raftsched.model import alerts as alert_limits
-from raftsched.model import levels
 from raftsched.state.queries.feed import FeedFilter, read_batch
+from raftsched.state.rules.occurrences import start_deadline
 from raftsched.v1.alert_pb2 import ALERT_KIND_DEAD_LETTER, ALERT_KIND_SKIPPED, ALERT_KIND_STANDARD_ERROR
 from raftsched.v1.event_pb2 import EVENT_TYPE_ALERT_RAISED
 from raftsched.v1.execution_pb2 import SKIP_REASON_OVERLAP
@@ -213,6 +213,6 @@ def test_skipped_ticks_are_reported_by_the_rule(node: Node, seed: int, period_ho
 
 
 def test_a_tick_that_gives_way_to_a_stale_run_is_detected(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(levels, "STALE_RUNS_GIVE_WAY", levels.HIGHEST + 1)
+    monkeypatch.setattr(start_deadline, "skip_stale_runs", lambda *_: False)
     with pytest.raises(AssertionError, match="another line runs"):
         compare(node, 0)

@@ -25,7 +25,7 @@ from tests.sim.actors.blocks import in_blocks
 from tests.sim.actors.client import REQUEST_ID_AGE_MS, SimClient
 from tests.sim.actors.job_keys import KeyClient, KeyWorker
 from tests.sim.actors.named_schedules import ScheduleClient
-from tests.sim.actors.namespace_admin import NamespaceAdmin, slow_moves
+from tests.sim.actors.namespace_admin import NamespaceAdmin
 from tests.sim.actors.on_call import OnCall
 from tests.sim.actors.readers import Readers
 from tests.sim.actors.service_worker import FIRST_WORKER, ServiceWorker
@@ -89,7 +89,7 @@ class Settings:
     round_us: tuple[int, int] = ROUND_US
     # The factor on the costs of commands; see cpu.py.
     cpu_slowdown: int = 1
-    # The chance that a starting worker sends bare messages instead of exchanges, like a worker before 0.5.0.
+    # The chance that a starting worker sends bare messages instead of exchanges.
     bare_fraction: float = 0.3
     # The number of nodes that each worker connects to; 0 means all.
     worker_reach: int = 0
@@ -576,8 +576,6 @@ def simulate(
         with (
             quiet_logs(),
             small_steps(),
-            # The previous release replays the log of an upgrade, and moves lanes at full speed.
-            nullcontext() if simulation.settings.upgrade_share else slow_moves(),
             backlogs,
             in_blocks() if simulation.settings.has_blocks else nullcontext(),
             sweeps,

@@ -1,34 +1,30 @@
-"""Mixed fleets get fair shares, short waits and busy slots. The scheduler of level 5 fails each scenario."""
+"""Mixed fleets get fair shares, short waits and busy slots."""
 
 import pytest
 
-from raftsched.model import levels
 from tests.sim.mixed_fleets import scenarios
 from tests.sim.mixed_fleets.runner import run_mixed_fleet
 from tests.sim.mixed_fleets.scenarios import SCENARIOS, Scenario
 from tests.sim.mixed_fleets.shares import fair_slots
 from tests.sim.mixed_fleets.world import Workload
-from tests.sim.world.timeline import Violation
 
-# A quick seed of each scenario, with its violation at level 5.
+# A quick seed of each scenario.
 CASES = [
-    (scenarios.shares, 32, "unfair shares"),
-    pytest.param(scenarios.contended_limit, 9, "unfair shares", marks=pytest.mark.soak),
-    (scenarios.short_behind_long, 10, "long wait"),
-    pytest.param(scenarios.burst, 11, "uneven placement", marks=pytest.mark.suite("short")),
-    pytest.param(scenarios.broken_worker, 12, "dead letters", marks=pytest.mark.soak),
-    pytest.param(scenarios.vanishing_worker, 21, "lost attempts", marks=pytest.mark.soak),
-    (scenarios.slow_service, 22, "exceeded limit"),
-    (scenarios.key_order, 47, "out of order"),
-    pytest.param(scenarios.outage, 116, "flooded service", marks=pytest.mark.soak),
+    (scenarios.shares, 32),
+    pytest.param(scenarios.contended_limit, 9, marks=pytest.mark.soak),
+    (scenarios.short_behind_long, 10),
+    pytest.param(scenarios.burst, 11, marks=pytest.mark.suite("short")),
+    pytest.param(scenarios.broken_worker, 12, marks=pytest.mark.soak),
+    pytest.param(scenarios.vanishing_worker, 21, marks=pytest.mark.soak),
+    (scenarios.slow_service, 22),
+    (scenarios.key_order, 47),
+    pytest.param(scenarios.outage, 116, marks=pytest.mark.soak),
 ]
 
 
-@pytest.mark.parametrize(("scenario", "seed", "violation"), CASES)
-def test_a_scenario_passes_and_fails_at_level_5(scenario: Scenario, seed: int, violation: str) -> None:
+@pytest.mark.parametrize(("scenario", "seed"), CASES)
+def test_a_scenario_passes(scenario: Scenario, seed: int) -> None:
     run_mixed_fleet(seed, scenario=scenario)
-    with pytest.raises(Violation, match=violation):
-        run_mixed_fleet(seed, levels.LEVEL_5, scenario)
 
 
 def test_a_seed_always_runs_alike() -> None:

@@ -8,15 +8,13 @@ from raftsched.state.commands import pause
 from raftsched.state.commands.named_schedules import batch, rerouting, stopping
 from raftsched.state.rules.occurrences import skipped
 from raftsched.store.jobs import schedule_records
-from tests.released.releases import SEVENTH, SIXTH, Released
-from tests.sim.faults import upgrades
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.runner import for_schedules
 from tests.sim.simulation import Settings, has_counted, simulate
 from tests.sim.world.timeline import Violation
 
 SETTINGS = for_schedules(Settings(fault_s=10.0, workers=2, plan=FaultPlan(("crashes",), every_s=(2.0, 6.0))))
-CALLS = ("batches", "repeats", "removals by prefix", "refreshes", "earlier requests", "changes of queue")
+CALLS = ("batches", "repeats", "removals by prefix", "refreshes", "changes of queue")
 
 
 def test_schedules_are_changed_while_nodes_crash() -> None:
@@ -24,15 +22,11 @@ def test_schedules_are_changed_while_nodes_crash() -> None:
     assert all(f"'{call}'" in summary for call in CALLS)
 
 
-@pytest.mark.parametrize(("origin", "own_call"), [(SIXTH, "requests below level 7"), (SEVENTH, "changes of queue")])
-def test_schedules_of_the_previous_releases_go_through_the_upgrade(
-    origin: Released, own_call: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(upgrades, "ORIGIN", origin)
+def test_schedules_of_the_previous_release_go_through_the_upgrade() -> None:
     settings = replace(
         SETTINGS, fault_s=60.0, clients=1, workers=1, client_pause_s=(0.05, 0.5), upgrade_share=0.01, plan=FaultPlan(())
     )
-    calls = (own_call, "earlier requests", "batches", "repeats")
+    calls = ("changes of queue", "batches", "repeats")
     summary = simulate(1, settings=settings, is_enough=has_counted(*calls)).summary
     assert all(f"'{call}'" in summary for call in calls)
 

@@ -15,8 +15,6 @@ from raftsched.state.rules.dependencies import batched_successes
 from raftsched.state.rules.executions import attempts
 from raftsched.store.due import ranges
 from raftsched.store.executions import shared_attempts
-from tests.released.releases import FIRST
-from tests.sim.faults import upgrades
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import ROOT, Outcome, Settings, has_counted, simulate
 
@@ -74,7 +72,7 @@ def test_jobs_with_consecutive_ids_fire_fail_and_succeed_as_blocks(monkeypatch: 
         monkeypatch.setattr(owner, name, watched)
 
     # At the small sizes of a simulation, eight adjacent executions rarely fail in one report. This is not part of
-    # `in_blocks`, because an earlier release replays the logs of upgrades with its own number.
+    # `in_blocks`, because the previous release replays the logs of upgrades with its own number.
     monkeypatch.setattr(attempts, "_FEWEST_SHARED", 3)
     expect(ranges, "unpack", lambda found: (found["size"][found["execution"] != 0] > 1).any())
     expect(shared_attempts, "add", lambda _writer, _common, failed: failed)
@@ -94,11 +92,8 @@ def test_jitter_makes_some_jobs_run_before_their_scheduled_times() -> None:
     assert _count("early", simulate(1, settings=settings, is_enough=lambda run: run.witness.due_times.early)) > 0
 
 
-@pytest.mark.parametrize("upgrade_share", [0.0, 0.8], ids=["highest level", "from level 1"])
-def test_workers_get_their_own_handlers_and_poison_jobs_die_alone(
-    upgrade_share: float, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(upgrades, "ORIGIN", FIRST)
+@pytest.mark.parametrize("upgrade_share", [0.0, 0.8], ids=["highest level", "during an upgrade"])
+def test_workers_get_their_own_handlers_and_poison_jobs_die_alone(upgrade_share: float) -> None:
     settings = Settings(fault_s=15.0, plan=FaultPlan(groups=()), session_ttl_ms=2_000, has_services=True)
     outcome = simulate(1, settings=replace(settings, upgrade_share=upgrade_share))
     assert "missing handlers" in outcome.summary

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from google.protobuf.message import Message
 
-from raftsched.model import grants, levels
+from raftsched.model import grants
 from raftsched.v1 import access_pb2
 from tests.sim.world.calls import CallResult
 from tests.sim.world.node import SimNode
@@ -16,7 +16,7 @@ from tests.sim.world.timeline import SECOND_US, Timeline, Violation
 class AccessAdmin:
     """Acts while `is_open` is true.
 
-    Raises Violation if a revoked token reappears, or if a change at level 4 leaves roles enforced without an admin.
+    Raises Violation if a revoked token reappears, or if a change leaves roles enforced without an admin.
     """
 
     def __init__(self, nodes: Sequence[SimNode], timeline: Timeline, rng: random.Random) -> None:
@@ -31,7 +31,7 @@ class AccessAdmin:
         self._replaced: set[str] = set()
         # The hash of every token that was sent, in hexadecimal.
         self._hashes: list[str] = []
-        # The index of a state at level 4 that had an admin or did not enforce roles. All later states must be so too.
+        # The index of a state that had an admin or did not enforce roles. All later states must be so too.
         self._safe_index = math.inf
 
     def start(self) -> None:
@@ -48,7 +48,7 @@ class AccessAdmin:
         if back := sorted(gone.intersection(names)):
             raise Violation(f"node {node.number} knows the revoked tokens {back}")
         self._check_admin(node)
-        if names and machine.level >= levels.LEVEL_4 and self._rng.random() < 0.3:
+        if names and self._rng.random() < 0.3:
             self._replace(node, self._rng.choice(names))
         elif names and self._rng.random() < 0.4:
             self._call(node, "RevokeGrant", access_pb2.RevokeGrantRequest(name=self._rng.choice(names)))
@@ -63,13 +63,11 @@ class AccessAdmin:
 
     def _check_admin(self, node: SimNode) -> None:
         machine = node.live.engine.machine
-        if any(grants.ROLES[one.grant.role].level > machine.level for one in machine.access.by_name.values()):
-            raise Violation(f"node {node.number} has a grant whose role level {machine.level} lacks")
         has_admin = any(grants.is_cluster_admin(one.grant) for one in machine.access.by_name.values())
         if machine.access.mode == access_pb2.ACCESS_MODE_ENFORCE and not has_admin:
             if machine.applied_index > self._safe_index:
                 raise Violation(f"node {node.number} enforces roles without an admin")
-        elif machine.level >= levels.LEVEL_4:
+        else:
             self._safe_index = min(self._safe_index, machine.applied_index)
 
     def _replace(self, node: SimNode, name: str) -> None:

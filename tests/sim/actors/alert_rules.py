@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from google.protobuf.message import Message
 
 from raftsched.internal.v1 import alerting_pb2
-from raftsched.model import alerts, dag, levels
+from raftsched.model import alerts, dag
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import Machine
 from raftsched.state.memory.alerts import Rule
@@ -29,7 +29,7 @@ class AlertRules:
 
     def change_some(self) -> None:
         node = self._rng.choice(self._nodes)
-        if not node.is_responsive or node.live.machine.level < levels.LEVEL_2:
+        if not node.is_responsive:
             return
         rules = [rule.message for rule in node.live.machine.alerts.rules.values()]
         operations: list[Message] = [put_channel()]

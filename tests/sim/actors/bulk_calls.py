@@ -1,7 +1,7 @@
 """The bulk actions that simulated clients start, repeat and cancel. bulk_watch.py checks their steps."""
 
 from raftsched.model.bulk_kinds import ON_EXECUTIONS
-from raftsched.model.errors import JobNotFound, NodeTooOld, UnknownName
+from raftsched.model.errors import JobNotFound, UnknownName
 from raftsched.v1 import bulk_pb2
 from tests.sim.actors.handlers import HANDLERS
 from tests.sim.actors.lifecycle_calls import LifecycleCalls
@@ -26,7 +26,7 @@ class BulkCalls(LifecycleCalls):
                 self._excuse_jobs(action)
             request = bulk_pb2.CreateBulkActionRequest(action=action, request_id=f"{self.number}-b{self._requests}")
             created = await self._call("CreateBulkAction", request)
-        except (UnknownName, JobNotFound, NodeTooOld):
+        except (UnknownName, JobNotFound):
             return
         self._record_confirmation(created.index, "bulk actions")
         if self._rng.random() < 0.2:

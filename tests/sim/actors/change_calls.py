@@ -6,7 +6,6 @@ from collections.abc import Iterable
 
 from google.protobuf.field_mask_pb2 import FieldMask
 
-from raftsched.model import levels
 from raftsched.model.errors import (
     BackfillNotFound,
     CalendarChanged,
@@ -79,9 +78,9 @@ class ChangeCalls(BulkCalls):
                 limit.rate_per_s, limit.burst = rng.choice((10, 30)), rng.randint(1, 10)
             if scope == limit_pb2.LIMIT_SCOPE_TENANT:
                 limit.weight = rng.randint(1, 5)
-            limit.circuit_breaker = limit.concurrency % 2 == 1 and name != "*" and self._has_level(levels.CIRCUITS)
+            limit.circuit_breaker = limit.concurrency % 2 == 1 and name != "*"
             if scope == limit_pb2.LIMIT_SCOPE_HANDLER and limit.concurrency == 4:
-                limit.ignore_streaks = self._has_level(levels.STREAKS)
+                limit.ignore_streaks = True
             method, request = "put_limit", self._with_request_id(limit_pb2.PutLimitRequest(limit=limit))
         response = await self._call(method, request)
         self._record_confirmation(response.index, "limits")
@@ -90,8 +89,6 @@ class ChangeCalls(BulkCalls):
     async def _change_circuits(self) -> None:
         """Closes circuits, or gives a handler a circuit breaker, or lets it ignore streaks."""
         rng = self._rng
-        if not self._has_level(levels.STREAKS):
-            return
         if option := rng.choice(("", "", "circuit_breaker", "circuit_breaker", "ignore_streaks")):
             name = rng.choice(("*", "broken", "flaky"))
             limit = limit_pb2.Limit(scope=limit_pb2.LIMIT_SCOPE_HANDLER, name=name, **{option: True})
@@ -102,9 +99,6 @@ class ChangeCalls(BulkCalls):
         response = await self._call(method, request)
         self._record_confirmation(response.index, option or "closed circuits")
         self._remember_for_duplicate(method, request)
-
-    def _has_level(self, level: int) -> bool:
-        return all(node.is_responsive and node.live.engine.machine.level >= level for node in self._nodes)
 
     async def _put_calendar(self, name: str) -> None:
         """Creates or replaces the calendar with new random content."""

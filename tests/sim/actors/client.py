@@ -11,7 +11,6 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from raftsched.model import levels
 from raftsched.model.errors import (
     ExecutionNotFound,
     IdempotencyConflict,
@@ -21,7 +20,6 @@ from raftsched.model.errors import (
     JobNotFound,
     JobRunning,
     NameTaken,
-    NodeTooOld,
     NoQuorum,
     OutcomeUnknown,
     RaftschedError,
@@ -149,7 +147,7 @@ class SimClient(ChangeCalls):
         """Creates a single job that is due at once. The node fires and leases it in the entry that creates it."""
         record = self._record(depends=True)
         record.due_ms = record.asked_ms - self._rng.randint(0, 500)
-        draw_settings(record, self._rng, has_rates=self._is_level_4(), has_fifo=self._may_use_fifo())
+        draw_settings(record, self._rng, has_fifo=self.has_fifo)
         await self._submit_creation([record])
 
     async def _create_batch(self) -> None:
@@ -211,15 +209,9 @@ class SimClient(ChangeCalls):
             record.upstreams, record.upstream_ids = [upstream.key], [upstream.job_id]
             await self._submit_creation([record])
 
-    def _is_level_4(self) -> bool:
-        return self._has_level(levels.LEVEL_4)
-
-    def _may_use_fifo(self) -> bool:
-        return self.has_fifo and self._has_level(levels.FIFO_JOBS)
-
     def _maybe_make_error_step(self, record: JobRecord) -> None:
-        """Gives the rule ANY_FAILED to every third job, while all nodes are at level 4."""
-        if len(self._ledger.jobs) % 3 == 0 and self._is_level_4():
+        """Gives the rule ANY_FAILED to every third job."""
+        if len(self._ledger.jobs) % 3 == 0:
             record.rule = ANY_FAILED
 
     def _is_any_gone(self, upstreams: list[str]) -> bool:
@@ -273,10 +265,6 @@ class SimClient(ChangeCalls):
             return
         try:
             response = await self._call(*creation(records))
-        except NodeTooOld:
-            if records[-1].rule != ANY_FAILED:
-                raise
-            return
         except InvalidField as error:
             raise Violation(
                 f"request {records[0].request_id} was confirmed, but its repeat is invalid: {error}"
@@ -349,13 +337,12 @@ class SimClient(ChangeCalls):
         if hopeful and self._rng.random() < 0.6:
             dead = hopeful
         chosen = self._rng.sample(dead, min(len(dead), 2))
-        keeps = chosen[0] % 2 == 0 and self._is_level_4()
+        keeps = chosen[0] % 2 == 0
         replay = execution_pb2.ReplayDeadLettersRequest(execution_ids=chosen, keep_progress=keeps)
         try:
             replayed = await self._call("replay", replay)
-        except (IllegalTransition, ExecutionNotFound, NodeTooOld):
-            # The job was cancelled or deleted, the dead letter was replayed or discarded meanwhile, or the node has
-            # restarted from a state of an earlier level.
+        except (IllegalTransition, ExecutionNotFound):
+            # The job was cancelled or deleted, or the dead letter was replayed or discarded meanwhile.
             return
         self._ledger.response_index = max(self._ledger.response_index, replayed.index)
         for old, new in zip(chosen, replayed.new_execution_ids, strict=True):
@@ -417,7 +404,7 @@ class SimClient(ChangeCalls):
             # Due times are whole seconds, so that many jobs are due together.
             record.due_ms = now_ms // 1000 * 1000 + rng.choice((0, 0, 1_000, 3_000, rng.randint(2, 45) * 1_000))
         if not depends:
-            draw_settings(record, rng, has_rates=self._is_level_4(), has_fifo=self._may_use_fifo())
+            draw_settings(record, rng, has_fifo=self.has_fifo)
         self._ledger.jobs[record.key] = record
         return record
 
@@ -433,10 +420,7 @@ class SimClient(ChangeCalls):
         await self._put_calendars(record.spec for record in records if record.spec is not None)
         try:
             response = await self._call(*creation(records))
-        except (NameTaken, InvalidField, NodeTooOld) as error:
-            # A node that has restarted from a state of an earlier level refuses an error step.
-            if isinstance(error, NodeTooOld) and records[-1].rule != ANY_FAILED:
-                raise
+        except (NameTaken, InvalidField) as error:
             if isinstance(error, InvalidField):
                 check_became_invalid(error)
             if self._tries == 1:

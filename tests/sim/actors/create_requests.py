@@ -27,7 +27,7 @@ def creation(records: list[JobRecord]) -> tuple[str, Any]:
     return "batch", job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id=records[0].request_id)
 
 
-def draw_settings(record: JobRecord, rng: random.Random, *, has_rates: bool, has_fifo: bool) -> None:
+def draw_settings(record: JobRecord, rng: random.Random, *, has_fifo: bool) -> None:
     """Draws the settings that apply to both one-off and recurring jobs."""
     settings = record.settings
     settings.fifo = has_fifo and crc32(record.key.encode()) % 3 == 0
@@ -35,7 +35,7 @@ def draw_settings(record: JobRecord, rng: random.Random, *, has_rates: bool, has
         settings.priority, settings.tenant = rng.randrange(10), rng.choice(("", "a", "b"))
     if rng.random() < 0.1:
         settings.concurrency_key, settings.concurrency_limit = rng.choice(("x", "y")), 2
-        if has_rates and settings.concurrency_key == "y":
+        if settings.concurrency_key == "y":
             settings.concurrency_key, settings.concurrency_rate_per_s = "rated", 1.9
     if rng.random() < 0.15:
         settings.start_deadline.FromMilliseconds(rng.choice((5_000, 20_000)))

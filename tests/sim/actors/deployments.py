@@ -8,7 +8,7 @@ import asyncio
 from collections import Counter, defaultdict
 from contextlib import suppress
 
-from raftsched.model.errors import JobNotFound, JobStateForbids, NodeTooOld, OverlapRefused, WorkflowNotFound
+from raftsched.model.errors import JobNotFound, JobStateForbids, OverlapRefused, WorkflowNotFound
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys
 from raftsched.v1 import apply_pb2, job_pb2, workflow_pb2
@@ -44,7 +44,7 @@ class Deployer(SimClient):
             try:
                 await self._rng.choice(choices)()
                 await self._declare_tasks()
-            except (NoResponse, NodeTooOld, WorkflowNotFound) as error:
+            except (NoResponse, WorkflowNotFound) as error:
                 self._ledger.count(type(error).__name__)
         self.has_ended = True
 

@@ -10,7 +10,6 @@ from raftsched.model.errors import (
     ExecutionNotFound,
     KeyNotOwned,
     LeaseOver,
-    NodeTooOld,
     NoResult,
     RaftschedError,
     ResultRemoved,
@@ -127,7 +126,7 @@ class HandlerCalls:
             if found.response is not None:
                 self._ledger.count("starts recorded" if found.response.claimed else "starts found")
                 self._ledger.keys.confirm_start(execution, found.response.owner_token)
-            elif found.error is not None and not isinstance(found.error, NodeTooOld):
+            elif found.error is not None:
                 self._refused(found.error, LeaseOver)
 
         self.call("claim", request, on_response)
@@ -141,7 +140,7 @@ class HandlerCalls:
 
         def on_put(found: CallResult) -> None:
             if found.response is None:
-                if found.error is not None and not isinstance(found.error, NodeTooOld):
+                if found.error is not None:
                     self._refused(found.error, DisksNearlyFull)
             elif values[1:]:
                 self.put_and_read(leased, values[1:])
@@ -170,7 +169,7 @@ class HandlerCalls:
 
         def on_written(found: CallResult) -> None:
             if found.response is None:
-                if found.error is not None and not isinstance(found.error, NodeTooOld):
+                if found.error is not None:
                     self._refused(found.error, DisksNearlyFull)
             elif self._cluster_ms() < until_ms and found.response.sets[-1].completed_by != key:
                 raise Violation(f"the set {key} is {found.response}")

@@ -17,7 +17,6 @@ from raftsched.model.errors import (
     ExecutionNotFound,
     JobNotFound,
     JobStateForbids,
-    NodeTooOld,
     NoRetryWaiting,
     OverlapRefused,
     RaftschedError,
@@ -219,7 +218,7 @@ class LifecycleCalls:
         request = self._with_request_id(execution_pb2.RetryExecutionRequest(id=execution))
         try:
             response = await self._call("retry_execution", request)
-        except (NoRetryWaiting, NodeTooOld):
+        except NoRetryWaiting:
             self._ledger.count("retries refused")
             return
         except ExecutionNotFound:

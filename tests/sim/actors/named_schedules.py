@@ -5,19 +5,14 @@ cluster must have, although late copies of its requests and the other clients' r
 """
 
 import asyncio
-import math
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any
 
 from google.protobuf.message import Message
 
-from raftsched.common.schedule_owners import application_of
-from raftsched.model import levels
-from raftsched.model.errors import NodeTooOld
-from raftsched.v1 import apply_pb2, job_pb2
+from raftsched.v1 import job_pb2
 from tests.sim.actors.client import NoResponse, SimClient
 from tests.sim.actors.handlers import max_attempts
 from tests.sim.checks.schedule_watch import EVERY_MS, Life, ScheduleWatch, Window
@@ -25,7 +20,7 @@ from tests.sim.world.timeline import WALL_START_MS, Violation
 
 _HANDLERS = ("quick", "slow", "flaky", "broken", "snoozing")
 _NAMES = ("7/a", "7/b", "70/a", "7/date")
-# From level 8 on. It has a `max_runs`.
+# It has a `max_runs`.
 _COURSE = "7/course"
 # All of these have a tick every EVERY_MS.
 _TIMINGS: tuple[dict[str, Any], ...] = (
@@ -46,7 +41,7 @@ class _Row:
 
 
 class ScheduleClient(SimClient):
-    """Below level 7, and now and then above it, it makes the requests of release 0.6.0."""
+    """Checks each response, and the cluster's list, against the schedules that it has saved."""
 
     def __init__(self, number: int, *, watch: ScheduleWatch, **parts: Any) -> None:
         super().__init__(number, **parts)
@@ -54,34 +49,25 @@ class ScheduleClient(SimClient):
         self._handlers = self._rng.sample(_HANDLERS, 2)
         # By handler and name.
         self._rows: dict[tuple[str, str], _Row] = {}
-        # Each confirmed request, with its method and the values of `existed` that it got.
-        self._confirmed: list[tuple[str, Message, list[bool] | None]] = []
-        self._knows_level = self._knows_edit_rules = False
+        # Each confirmed request, with the values of `existed` that it got.
+        self._confirmed: list[tuple[Message, list[bool]]] = []
 
     async def _run(self) -> None:
-        earlier: list[Callable[[], Awaitable[None]]] = [*[self._change_one] * 4, self._repeat_request]
-        later = [*earlier, self._change_many, self._change_many, self._remove_prefix, self._refresh, self._check_list]
+        calls: list[Callable[[], Awaitable[None]]] = [*[self._change_one] * 4, self._repeat_request]
+        calls += self._change_many, self._change_many, self._remove_prefix, self._refresh, self._check_list
         while self.is_open:
             await asyncio.sleep(self._rng.uniform(0.0, self._rng.choice((0.05, 2.0))))
-            self._knows_level |= any(
-                node.is_up and node.live.engine.machine.level >= levels.NAMED_SCHEDULES for node in self._nodes
-            )
-            self._knows_edit_rules |= any(
-                node.is_up and node.live.engine.machine.level >= levels.DATES_IN_ORDER for node in self._nodes
-            )
-            if self._knows_edit_rules and self._rng.random() < 0.1:
+            if self._rng.random() < 0.1:
                 await self._change_queue()
-            await self._rng.choice(later if self._knows_level else earlier)()
-        if self._knows_level:
-            await self._check_list()
+            await self._rng.choice(calls)()
+        await self._check_list()
         self.has_ended = True
 
     async def _change_one(self) -> None:
-        is_earlier = not self._knows_level or self._rng.random() < 0.2
-        await self._change(1, is_earlier=is_earlier)
+        await self._change(1)
 
     async def _change_many(self) -> None:
-        await self._change(self._rng.randint(2, 6), is_earlier=False)
+        await self._change(self._rng.randint(2, 6))
         self._ledger.count("batches")
 
     async def _change_queue(self) -> None:
@@ -92,40 +78,32 @@ class ScheduleClient(SimClient):
         for queue in ("unserved", ""):
             request = self._new_request()
             request.changes.add(handler=handler, name=f"{self.number}/{name}", save=row.job).save.queue = queue
-            await self._confirm("ChangeSchedules", request, Window(), [True])
+            await self._confirm(request, Window(), [True])
             await asyncio.sleep(self._rng.uniform(0.0, 3.0) if queue else 0)
         self._ledger.count("changes of queue")
 
-    async def _change(self, count: int, *, is_earlier: bool) -> None:
-        """`is_earlier` allows only the changes that release 0.6.0 can make."""
+    async def _change(self, count: int) -> None:
         request, window = self._new_request(), Window(self._cluster_ms())
         existed, dated, replaced = [], {}, []
-        names = _NAMES[:-1] if is_earlier else (*_NAMES, _COURSE) if self._knows_edit_rules else _NAMES
         for _ in range(count):
-            at = self._rng.choice(self._handlers), self._rng.choice(names)
+            at = self._rng.choice(self._handlers), self._rng.choice((*_NAMES, _COURSE))
             existed.append((former := self._rows.get(at)) is not None)
-            request.changes.append(change := self._draw_change(at, window, is_earlier=is_earlier))
+            request.changes.append(change := self._draw_change(at, window))
             if change.save.HasField("run_at"):
                 dated[at] = self._rows[at].life, change.save.run_at.ToMilliseconds()
-                if self._knows_edit_rules and former and former.job.run_at != change.save.run_at:
+                if former and former.job.run_at != change.save.run_at:
                     request.changes[-1].saved_by_execution_id = 0
                     replaced.append((former.life, former.job.payload.decode()))
-        if not is_earlier or self._rng.random() < 0.5:
-            # Like the SDK, it falls back to the earlier request, under the same id.
-            with suppress(*(() if self._knows_level else (NodeTooOld,))):
-                response = await self._confirm("ChangeSchedules", request, window, None if is_earlier else existed)
-                self._record_confirmation(response.index, "changes")
-        if window.confirmed_ms == math.inf:
-            await self._confirm("Apply", _as_apply(request), window, None)
-            self._ledger.count("earlier requests" if self._knows_level else "requests below level 7")
+        response = await self._confirm(request, window, existed)
+        self._record_confirmation(response.index, "changes")
         for life, date_ms in dated.values():
-            life.promised_ms = date_ms if date_ms > window.confirmed_ms or self._knows_edit_rules else 0
+            life.promised_ms = date_ms
         for life, payload in replaced:
             life.replaced.add(payload)
         for life in self._watch.lives.values():
-            life.stops_retries |= self._knows_level and life.removed is window
+            life.stops_retries |= life.removed is window
 
-    def _draw_change(self, at: tuple[str, str], window: Window, *, is_earlier: bool) -> job_pb2.ScheduleChange:
+    def _draw_change(self, at: tuple[str, str], window: Window) -> job_pb2.ScheduleChange:
         """Returns a change, and makes it in `_rows`."""
         rng, change = self._rng, job_pb2.ScheduleChange(handler=at[0], name=f"{self.number}/{at[1]}")
         if (chance := rng.random()) < 0.2:
@@ -133,11 +111,11 @@ class ScheduleClient(SimClient):
             if row := self._rows.pop(at, None):
                 row.life.removed = window
             return change
-        if saves := is_earlier or chance > 0.4:
+        if saves := chance > 0.4:
             change.save.CopyFrom(job := self._draw_save(at, window))
             change.task_version = str(job.priority)
             change.own_settings.append("tenant")
-        if not is_earlier and (not saves or rng.random() < 0.3):
+        if not saves or rng.random() < 0.3:
             change.paused = rng.random() < 0.4
             if (row := self._rows.get(at)) and change.paused and not row.life.is_paused:
                 row.life.pauses.append((window, Window()))
@@ -183,7 +161,7 @@ class ScheduleClient(SimClient):
         lives = [self._rows.pop(at).life for at in [*self._rows] if at[0] == handler and at[1].startswith(prefix)]
         request, window = self._new_request(), Window(self._cluster_ms())
         request.changes.add(handler=handler, name=f"{self.number}/{prefix}", remove_all=True)
-        (result,) = (await self._confirm("ChangeSchedules", request, window, [bool(lives)])).results
+        (result,) = (await self._confirm(request, window, [bool(lives)])).results
         if (result.removed, result.next_page_token) != (len(lives), ""):
             raise Violation(f"the removal of {prefix} has another result than {len(lives)} schedules: {result}")
         for life in lives:
@@ -203,11 +181,10 @@ class ScheduleClient(SimClient):
 
     async def _repeat_request(self) -> None:
         if self._confirmed:
-            method, request, existed = self._rng.choice(self._confirmed[-self._rng.choice((4, 100)) :])
-            _check_existed(await self._insist(method, request), existed)
+            request, existed = self._rng.choice(self._confirmed[-self._rng.choice((4, 100)) :])
+            _check_existed(await self._insist("ChangeSchedules", request), existed)
             self._ledger.count("repeats")
-            if self._knows_level:
-                await self._check_list()
+            await self._check_list()
 
     async def _check_list(self) -> None:
         found = {}
@@ -223,10 +200,10 @@ class ScheduleClient(SimClient):
         self._requests += 1
         return job_pb2.ChangeSchedulesRequest(request_id=f"{self.number}-{self._requests}")
 
-    async def _confirm(self, method: str, request: Message, window: Window, existed: list[bool] | None) -> Any:
-        _check_existed(response := await self._insist(method, request), existed)
+    async def _confirm(self, request: Message, window: Window, existed: list[bool]) -> Any:
+        _check_existed(response := await self._insist("ChangeSchedules", request), existed)
         window.confirmed_ms = self._cluster_ms()
-        self._confirmed.append((method, request, existed))
+        self._confirmed.append((request, existed))
         return response
 
     async def _insist(self, method: str, request: Message) -> Any:
@@ -237,21 +214,6 @@ class ScheduleClient(SimClient):
                 self._ledger.count("calls taken up again")
 
 
-def _check_existed(response: Any, expected: list[bool] | None) -> None:
-    if expected is not None and (found := [one.existed for one in response.results]) != expected:
+def _check_existed(response: Any, expected: list[bool]) -> None:
+    if (found := [one.existed for one in response.results]) != expected:
         raise Violation(f"a change has another result: its schedules existed {found}, not {expected}")
-
-
-def _as_apply(request: job_pb2.ChangeSchedulesRequest) -> apply_pb2.ApplyRequest:
-    (change,) = request.changes
-    name = f"{change.handler}@{change.name}"
-    earlier = apply_pb2.ApplyRequest(
-        namespace="default",
-        application=application_of(name),
-        prune=change.remove,
-        request_id=request.request_id,
-        remember_request=True,
-    )
-    if not change.remove:
-        earlier.jobs.add(name=name).MergeFrom(change.save)
-    return earlier

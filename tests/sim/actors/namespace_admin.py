@@ -2,12 +2,9 @@
 
 import random
 from collections.abc import Sequence
-from contextlib import AbstractContextManager
 from functools import partial
-from unittest import mock
 
 from raftsched.model import grants
-from raftsched.state.rules.executions import namespace_lanes
 from raftsched.v1 import access_pb2
 from tests.sim.actors.create_requests import SHOP
 from tests.sim.actors.service_worker import ServiceWorker
@@ -17,14 +14,8 @@ from tests.sim.world.node import SimNode
 from tests.sim.world.timeline import SECOND_US, Timeline
 
 _ASK_AGAIN_US = 2 * SECOND_US
-# A grant waits a while for this many ready executions, which must then move to per-namespace lanes.
+# A grant waits a while for this many ready executions, so that lanes are split while they have some.
 _BACKLOG = 3
-
-
-def slow_moves() -> AbstractContextManager[object]:
-    """Moves a backlog to per-namespace lanes one execution at a time, so that other commands interleave."""
-    move_some = namespace_lanes.move_some
-    return mock.patch.object(namespace_lanes, "move_some", lambda context, limit: move_some(context, min(limit, 1)))
 
 
 class NamespaceAdmin:
@@ -60,7 +51,7 @@ class NamespaceAdmin:
             self._timeline.after(SECOND_US // 5, partial(self._await_backlog, worker, token, until_us))
 
     def _ask(self, worker: SimWorker, token: str) -> None:
-        """Requests the grant until it is confirmed, which needs a leader and level 3."""
+        """Requests the grant until it is confirmed, which needs a leader."""
         if worker.token:
             return
         self._timeline.after(_ASK_AGAIN_US, partial(self._ask, worker, token))

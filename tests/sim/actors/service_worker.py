@@ -1,6 +1,5 @@
 """Simulated workers that have different sets of handlers, and that crash when they run a poison job."""
 
-from raftsched.model import levels
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.v1 import worker_pb2
 from tests.sim.actors.handlers import FAILING, HANDLERS
@@ -18,7 +17,7 @@ class ServiceWorker(SimWorker):
     """A worker that draws its handlers again at every start, as if a new version were deployed.
 
     Of every three workers, the first has all handlers. The second has half of them and declares which. The third has
-    half of them and declares none, like a worker of 0.1.0.
+    half of them and declares none.
     """
 
     def start(self) -> None:
@@ -34,8 +33,7 @@ class ServiceWorker(SimWorker):
         super()._send(stream, message)
 
     def _begin(self, leased: LeasedExecution) -> None:
-        # Level 1 promises nothing for a 0.1.0 worker that lacks a handler, so at level 1 that worker runs all handlers.
-        if leased.handler not in self._handlers and (self._names_them or self._has_level_2()):
+        if leased.handler not in self._handlers:
             self._refuse(leased)
             return
         super()._begin(leased)
@@ -43,9 +41,6 @@ class ServiceWorker(SimWorker):
             self._ledger.poisoned.add(leased.execution)
         if leased.execution in self._ledger.poisoned:
             self._soon(MILLISECOND_US // 2, self._exit)
-
-    def _has_level_2(self) -> bool:
-        return any(node.is_up and node.live.engine.machine.level >= levels.LEVEL_2 for node in self._nodes)
 
     def _refuse(self, leased: LeasedExecution) -> None:
         result = Result(leased, False, self._wall_ms, self._cluster_ms())

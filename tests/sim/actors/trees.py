@@ -5,7 +5,6 @@ The usual accounting knows only the jobs that clients create, so seeds with tree
 
 import asyncio
 import random
-import sys
 from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextlib import contextmanager
 from datetime import timedelta
@@ -22,7 +21,6 @@ from raftsched.model.errors import (
     JobStateForbids,
     KeyNotOwned,
     LeaseOver,
-    NodeTooOld,
     RaftschedError,
 )
 from raftsched.model.retry import WAITING_CLASS
@@ -110,7 +108,7 @@ class TreeWorker(SimWorker):
                 if (response := (yield page)).spawn:
                     break
             self._watch.sizes[leased.job_id, spawn].add(response.count)
-            while outcomes and leased.has_journal:
+            while outcomes:
                 self._watch.journals.settle(leased.job_id, outcomes.pop(), response.index)
             kind = script.choice(("all", "all", "fail fast", "none", "cancel", *["signal"] * 3 * (depth == 0)))
             if kind == "cancel":
@@ -118,7 +116,7 @@ class TreeWorker(SimWorker):
             if kind in ("cancel", "none") or (kind == "signal" and has_signal):
                 continue
             wait = child_pb2.CheckWaitRequest(**lease, timeout=script.choice((None, None, timedelta(seconds=2))))
-            if kind == "all" and leased.has_journal and leased.job_id % 3 == 0:
+            if kind == "all" and leased.job_id % 3 == 0:
                 # The job sleeps while its children run. Every later run must find that sleep over.
                 wait.signal, wait.repeat, wait.timeout.seconds = sleeps.SIGNAL, spawn, 1
             elif kind == "signal":
@@ -126,8 +124,7 @@ class TreeWorker(SimWorker):
                 wait.signal, wait.repeat, wait.timeout.seconds = SIGNAL, spawn, 10
             else:
                 wait.after_spawn, wait.through_spawn, wait.fail_fast = spawn - 1, spawn, kind == "fail fast"
-            if leased.has_journal:
-                wait.strict = True
+            wait.strict = True
             response = yield wait
             self._ledger.count(f"{wait.signal or 'children'} {child_pb2.WaitOutcome.Name(response.outcome)}")
             if response.outcome == child_pb2.WAIT_OUTCOME_SUSPEND:
@@ -157,26 +154,24 @@ class TreeWorker(SimWorker):
     def _step(self, leased: LeasedExecution, entry: JournalEntry) -> Generator[Message, Any, JournalEntry]:
         """Gives the entry an outcome that no other run would give it, or none if the step cannot be recorded."""
         fields = {"key": f"{leased.job_id}@{leased.scheduled_for_ms}/step/{entry.name}", "token": leased.token}
-        if leased.has_journal:
-            fields["step"] = child_pb2.StepCall(execution_id=leased.execution, repeat=entry.repeat)
+        fields["step"] = child_pb2.StepCall(execution_id=leased.execution, repeat=entry.repeat)
         response = yield dedup_pb2.ClaimRequest(**fields, execution_id=leased.execution, keep_while_unfinished=True)
         completion = dedup_pb2.CompleteRequest(**fields)
         if response.completed:
             entry.outcome, entry.value = child_pb2.JOURNAL_OUTCOME_DONE, response.result
         elif response.claimed and self._rng.random() < 0.6:
             entry.outcome = child_pb2.JOURNAL_OUTCOME_DONE
-            is_large = leased.allows_large_steps and leased.has_journal and leased.execution % 7 == 0
+            is_large = leased.execution % 7 == 0
             entry.value = completion.result = (b"%d" % leased.token).ljust(70_000 * is_large)
             response = yield completion
             if is_large:
                 self._ledger.count("large results of steps")
-        elif response.claimed and leased.has_journal:
+        elif response.claimed:
             entry.outcome = child_pb2.JOURNAL_OUTCOME_FAILED
             entry.error.message = completion.step.error.message = f"declined under {leased.token}"
             yield completion
         if entry.outcome == child_pb2.JOURNAL_OUTCOME_DONE:
-            # A step from before level 5 enters the journal only when a later run calls it.
-            self._watch.journals.settle(leased.job_id, entry, response.index if leased.has_journal else sys.maxsize)
+            self._watch.journals.settle(leased.job_id, entry, response.index)
         return entry
 
     def _pages(self, leased: LeasedExecution, spawn: int, depth: int) -> list[child_pb2.SpawnChildrenRequest]:
@@ -302,7 +297,7 @@ class TreeClient(SimClient):
         self._asked_to_replay.add(dead.id)
         try:
             response = await self._call("replay", request)
-        except (InvalidField, NodeTooOld):
+        except InvalidField:
             self._ledger.count("refused replays from a step")
             return False
         # An earlier call without a response may have replayed the dead letter already.

@@ -4,7 +4,7 @@ A worker may crash, stall, report twice, report late, and acknowledge executions
 handler after its session may have expired, because no cluster can defend against that.
 
 At each start, a worker draws whether it sends paced exchanges through a home stream. If not, it divides its credit
-among its streams and sends bare messages through any of them, like a worker before 0.5.0.
+among its streams and sends bare messages through any of them, as the protocol allows.
 """
 
 import random
@@ -430,7 +430,7 @@ class SimWorker:
 
     @property
     def _states_slots(self) -> bool:
-        """Whether the worker states its slots and has a slot pool, unlike a worker of 0.5.0."""
+        """Whether the worker states its slots and has a slot pool. Both are optional."""
         return self._uses_exchanges and (self.number + self.life) % 2 == 0
 
     def _set_credit(self, stream: Stream, unused: int, prefetch: int = 0) -> None:

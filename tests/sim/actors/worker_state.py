@@ -30,8 +30,6 @@ class LeasedExecution:
     upstreams: list[int] = field(default_factory=list)
     # For the "once" handler: whether the dedup key is completed.
     is_done: bool = False
-    has_journal: bool = False
-    allows_large_steps: bool = False
     journal_entries: int = 0
     keeps_long_output: bool = False
 
@@ -185,8 +183,6 @@ def executions_of(batch: worker_pb2.LeaseBatch, kinds: list[worker_pb2.JobKind])
             (batch.payloads[at] if batch.payloads else b"").decode(),
             kind.max_attempts,
             upstreams=upstreams.get(execution, []),
-            has_journal=batch.has_journals,
-            allows_large_steps=batch.allows_large_steps,
             journal_entries=batch.journal_entries.get(execution, 0),
             keeps_long_output=batch.keeps_long_output,
         )

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.queries.audit import RecordFilter, list_records
 from raftsched.store import keys
@@ -28,9 +27,9 @@ class AuditWatch:
         newest, records = context.state.jobs, _count(context)
         yield
         added, proposal = _count(context) - records, (command.origin, command.request)
-        if context.level < levels.LEVEL_2 or proposal in self._recorded:
+        if proposal in self._recorded:
             if added:
-                raise Violation(f"{name} is audited twice, or at level 1")
+                raise Violation(f"{name} is audited twice")
             return
         if added:
             self._recorded.add(proposal)

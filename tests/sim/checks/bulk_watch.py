@@ -9,7 +9,6 @@ from unittest import mock
 
 from raftsched.dispatch import bulk_loop
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.bulk_kinds import ON_EXECUTIONS
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.context import ApplyContext
@@ -82,7 +81,7 @@ class BulkWatch:
         if action.kind in (bulk_pb2.BULK_KIND_PAUSE_JOBS, bulk_pb2.BULK_KIND_RESUME_JOBS):
             self._exempt(set(step.items))
         if action.state == bulk_pb2.BULK_STATE_DONE:
-            if action.jobs.name_contains not in ("", HIDDEN) and context.level >= levels.HIDDEN_SEARCH_TEXTS:
+            if action.jobs.name_contains not in ("", HIDDEN):
                 raise Violation(f"bulk action {action.id} is done, and keeps the text that it has searched for")
             left = [item for item in self._required.pop(action.id) if _is_required(context, before, item)]
             if len(left) > action.refused:
@@ -118,6 +117,6 @@ def _is_required(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) 
         return execution.status == ExecutionState.DEAD_LETTER and not execution.replayed_as
     if action.kind == bulk_pb2.BULK_KIND_RESUME_JOBS:
         return row[rows.JOB_STATE] in rows.PAUSED_STATES
-    if row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED and context.level >= levels.LEVEL_3:
+    if row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED:
         return True
     return action.kind == bulk_pb2.BULK_KIND_DELETE_JOBS or row[rows.JOB_STATE] in _WAITING

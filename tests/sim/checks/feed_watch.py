@@ -2,7 +2,7 @@
 
 from collections import Counter
 
-from raftsched.model import alerts, levels
+from raftsched.model import alerts
 from raftsched.model.alerts import Subject
 from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.model.transitions import ExecutionState
@@ -33,13 +33,11 @@ class FeedWatch:
         self._warnings = WarningWatch()
         self._repeats = RepeatWatch()
 
-    def execution_written(self, level: int, execution: int, old: bytes | None, new: bytes) -> None:
-        if level >= levels.LEVEL_2 and (old is None or old[rows.EXECUTION_STATUS] != new[rows.EXECUTION_STATUS]):
+    def execution_written(self, execution: int, old: bytes | None, new: bytes) -> None:
+        if old is None or old[rows.EXECUTION_STATUS] != new[rows.EXECUTION_STATUS]:
             self._expected.append((execution, keys.unpack_id(new[rows.EXECUTION_JOB]), new[rows.EXECUTION_STATUS]))
 
     def entry_applied(self, machine: Machine) -> None:
-        if machine.level < levels.LEVEL_2:
-            return
         view = machine.view()
         reported: list[tuple[int, int, int]] = []
         added = 0
@@ -75,13 +73,13 @@ class FeedWatch:
         if event_type == event_pb2.EVENT_TYPE_ALERT_RESOLVED:
             if self._open.pop(subject, None) != alert.id:
                 raise Violation(f"alert {alert.id} was resolved but not open")
-            if machine.level >= levels.LEVEL_3 and alert.kind == alert_pb2.ALERT_KIND_DEAD_LETTER and not alert.end:
+            if alert.kind == alert_pb2.ALERT_KIND_DEAD_LETTER and not alert.end:
                 _check_all_clear(machine, alert)
             if machine.alerts.rule_of(alert) is None:
                 self._breaches = {breach for breach in self._breaches if breach[0].rule != alert.rule}
             return
         names = step_name(machine.view(), alert.job_id)
-        if machine.level >= levels.LEVEL_3 and names and (alert.workflow_id, alert.step_name) != names[::2]:
+        if names and (alert.workflow_id, alert.step_name) != names[::2]:
             raise Violation(f"alert {alert.id} does not name the step {names}")
         is_repeat = self._open.get(subject) == alert.id and alert.handler == SHELL_HANDLER
         self._repeats.sent(machine, alert, is_repeat=is_repeat)

@@ -367,8 +367,7 @@ def _check_results(ledger: Ledger, view: StateView) -> None:
         if stored == REMOVED_RESULT:
             ledger.archive.check_removed_result(execution, ledger.results.get(execution))
             continue
-        # A result that was stored below level 4 has no encoding.
-        if stored and stored[0] not in (0, encoding_of(execution)):
+        if stored and stored[0] != encoding_of(execution):
             raise Violation(f"the result of execution {execution} has the wrong encoding {stored[0]}")
         kept[execution] = stored[1:].decode()
     for execution in kept:

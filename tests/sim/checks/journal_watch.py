@@ -59,7 +59,7 @@ class JournalWatch:
             raise Violation(f"a settled outcome has changed: job {job} had {first.outcome}, and now has {entry}")
 
     def check_sleep(self, job: int, response: child_pb2.CheckWaitResponse) -> None:
-        """Checks a sleep that is over. From level 8 on it is DONE, and so final at once."""
+        """Checks a sleep that is over. It is DONE, and so final at once."""
         entry = response.entry
         if entry.end_time.ToMilliseconds() < entry.deadline.ToMilliseconds():
             raise Violation(f"a sleep of job {job} has ended early: {entry}")

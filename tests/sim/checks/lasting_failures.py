@@ -1,6 +1,5 @@
 """Checks that the cancel of an UPSTREAM_FAILED one-off starts no `none_failed` downstream."""
 
-from raftsched.model import levels
 from raftsched.model.dag import Rule
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
@@ -13,15 +12,7 @@ from tests.sim.world.timeline import Violation
 class FailureWatch:
     """Checks every new execution. Raises Violation."""
 
-    def __init__(self) -> None:
-        # The newest job at the first check at level 5. An older one may have been cancelled under the earlier rule.
-        self._newest_old_job: int | None = None
-
     def began(self, context: ApplyContext, row: rows.ExecutionRow) -> None:
-        if context.level < levels.LEVEL_5:
-            return
-        if self._newest_old_job is None:
-            self._newest_old_job = context.state.jobs
         writer, table = context.writer, context.tables.waits
         wait = writer.get(table, keys.pack_id(row.job))
         if (
@@ -33,5 +24,5 @@ class FailureWatch:
         for upstream, job_row in job_table.get_many(writer, upstreams_of(wait)):
             instance, job = writer.get(table, upstream + keys.NO_INSTANCE), keys.unpack_id(upstream)
             is_unmet = instance and Instance.unpack(instance).state == InstanceState.UNMET
-            if is_unmet and job > self._newest_old_job and job_row[rows.JOB_LAST_EXECUTION] == keys.NO_EXECUTION:
+            if is_unmet and job_row[rows.JOB_LAST_EXECUTION] == keys.NO_EXECUTION:
                 raise Violation(f"job {row.job} has the rule none_failed, and began although job {job} could not run")

@@ -4,7 +4,6 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.scheduler.limits import key_slot, slots_of, tenant_slot
@@ -61,7 +60,7 @@ class LimitWatch:
         if not is_leased:
             self.leased.subtract(slots := self._slots.pop(execution))
             del self._ancestors[execution]
-            if context.level >= levels.LEVEL_4 and old is not None and _is_release(old, value):
+            if old is not None and _is_release(old, value):
                 # `_take` caps the refund at the burst.
                 for slot in self._buckets.keys() & slots:
                     self._buckets[slot].level += 1_000_000
@@ -94,13 +93,13 @@ class LimitWatch:
     def _may_borrow(self, context: ApplyContext, job: int, slot: int) -> bool:
         descendants = (execution for execution, ancestors in self._ancestors.items() if job in ancestors)
         stopping = (context.executions.get(keys.pack_id(one.execution)) for one in key_holders.handlers(context.writer))
-        if context.level >= levels.LEVEL_6 and any(
+        if any(
             slot in slots_of(context.catalog.profile(row[rows.EXECUTION_PROFILE]))
             and job in _ancestors(context, rows.number_at(row, rows.EXECUTION_JOB))
             for row in filter(None, stopping)
         ):
             return True
-        return context.level >= levels.LEVEL_5 and any(slot in self._slots[one] for one in descendants)
+        return any(slot in self._slots[one] for one in descendants)
 
     def rewound(self, by_ms: int) -> None:
         for bucket in self._buckets.values():

@@ -6,7 +6,6 @@ left out.
 
 from collections import defaultdict
 
-from raftsched.model import levels
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.store import rows
@@ -30,7 +29,7 @@ class OverlapWatch:
         """Checks an execution's row that is about to be written."""
         row = rows.ExecutionRow.unpack(execution_row)
         is_new = row.status == ExecutionState.PENDING and not row.token
-        if is_new and context.level >= levels.LEVEL_6 and row.cause != execution_pb2.EXECUTION_CAUSE_TRIGGER:
+        if is_new and row.cause != execution_pb2.EXECUTION_CAUSE_TRIGGER:
             job_row = job_table.get(context.writer, execution_row[rows.EXECUTION_JOB])
             if job_row and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
                 self._profiles[execution] = job_row[rows.JOB_PROFILE]

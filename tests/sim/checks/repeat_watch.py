@@ -2,7 +2,6 @@
 
 from dataclasses import dataclass, field
 
-from raftsched.model import levels
 from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.state.machine import Machine
 from raftsched.v1.alert_pb2 import ALERT_KIND_STANDARD_ERROR, Alert
@@ -51,7 +50,7 @@ class RepeatWatch:
 
     def sent(self, machine: Machine, alert: Alert, *, is_repeat: bool) -> None:
         # An alert about skips names no execution.
-        if alert.handler != SHELL_HANDLER or not alert.execution_id or machine.level < levels.REPEATED_ALERTS:
+        if alert.handler != SHELL_HANDLER or not alert.execution_id:
             return
         now_ms, repeat = machine.counters.now_ms, (alert.id, alert.execution_id, alert.error)
         if repeat in self._repeats and not machine.rewind.epoch:

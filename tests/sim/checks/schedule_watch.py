@@ -1,10 +1,10 @@
 """Checks named schedules: saves neither repeat nor lose a tick, and a removed schedule gets no further lease.
 
-From level 8 on, nor does a date that a new one has replaced. A run is leased only in its schedule's present queue, and
+Nor does a date that a new one has replaced. A run is leased only in its schedule's present queue, and
 no edit lets a schedule exceed the highest `max_runs` that it has had.
 
 Every recurring timing that a client saves has the same ticks, so the expected ticks do not depend on when a save took
-effect. A schedule is found through its payload, since below level 7 a save may replace its job.
+effect. A schedule is found through its payload.
 """
 
 import math
@@ -44,13 +44,13 @@ class Life:
     runs_all: bool
     created: Window
     removed: Window = field(default_factory=Window)
-    # False for a removal below level 7, which lets retries go on.
+    # Whether its removal is confirmed, so that its retries have stopped.
     stops_retries: bool = False
     # The pause and the resume of each period in which it was paused.
     pauses: list[tuple[Window, Window]] = field(default_factory=list)
-    # The single date that was saved last, if that save was confirmed before the date, or at level 8.
+    # The single date that was saved last, once that save is confirmed.
     promised_ms: int = 0
-    # The payloads of the dates whose replacement at level 8 is confirmed.
+    # The payloads of the dates whose replacement is confirmed.
     replaced: set[str] = field(default_factory=set)
     # The highest `max_runs` that was saved, or 0.
     most_runs: int = 0

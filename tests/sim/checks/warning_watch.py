@@ -1,6 +1,5 @@
 """Checks the alerts about commands that have succeeded, but have written to standard error."""
 
-from raftsched.model import levels
 from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.state.machine import Machine
 from raftsched.store import keys, rows
@@ -28,7 +27,7 @@ class WarningWatch:
     def succeeded(self, machine: Machine, successes: list[tuple[int, int]]) -> None:
         """Takes the execution and the job of each success in the latest entry. Raises Violation."""
         for execution, job in sorted(successes, reverse=True):
-            if execution > self._newest.get(job, 0) and machine.level >= levels.WARNINGS:
+            if execution > self._newest.get(job, 0):
                 self._newest[job] = execution
                 _check(machine, execution, keys.pack_id(job))
 

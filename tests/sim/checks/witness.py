@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from raftsched.internal.v1 import command_pb2, peer_pb2
-from raftsched.model import levels
 from raftsched.model.transitions import EXECUTION_TRANSITIONS, ExecutionState
 from raftsched.node.engine import Engine
 from raftsched.raft.replica import Replica
@@ -22,7 +21,6 @@ from raftsched.state.merging import Merged
 from raftsched.state.results import Effects
 from raftsched.store import keys, rows
 from raftsched.store.content import content_hash
-from raftsched.store.unmigrated import groups
 from raftsched.store.environment import Store
 from raftsched.store.executions import families
 from raftsched.store.executions.batch import ExecutionBatch
@@ -345,7 +343,7 @@ class Witness:
         for number, value in batch.items():
             status, old = value[rows.EXECUTION_STATUS], before.get(number)
             execution = keys.unpack_id(number)
-            self.feed.execution_written(machine._context.level, execution, old, value)
+            self.feed.execution_written(execution, old, value)
             self.limits.changed(machine._context, execution, old, value)
             self.overlaps.changed(machine._context, execution, value)
             if old is None:
@@ -440,8 +438,8 @@ class SimMachine(Machine):
         self._disk.committed(self.committed_index)
 
     @contextmanager
-    def open_snapshot(self, *, passes: int) -> Iterator[Image]:
-        with super().open_snapshot(passes=passes) as image:
+    def open_snapshot(self) -> Iterator[Image]:
+        with super().open_snapshot() as image:
             with self._store.read() as view:
                 self._witness.snapshot_contents.add((image.index, content_hash(view)))
             yield image
@@ -482,23 +480,16 @@ def _watch_writes(machine: SimMachine, writer: Writer, witness: Witness) -> None
 
     writer.put_many = watched_put_many  # type: ignore[method-assign, assignment]
     writer.put = watched_put  # type: ignore[method-assign, assignment]
-    raise_level_to = machine._context.raise_level_to
-
-    def watched_rise_to(level: int) -> None:
-        raise_level_to(level)
-        _watch_executions(machine, witness)
-
-    machine._context.raise_level_to = watched_rise_to  # type: ignore[method-assign]
     _watch_executions(machine, witness)
 
 
 def _watch_executions(machine: SimMachine, witness: Witness) -> None:
-    """Like `_watch_writes`, for the execution table. A rise of the cluster's level replaces that table's object."""
+    """Like `_watch_writes`, for the execution table."""
     executions = machine._context.executions
     delete = executions.delete
 
-    def watch(owner: object, name: str, batch_of: Callable[..., ExecutionBatch]) -> None:
-        original = getattr(owner, name)
+    def watch(name: str, batch_of: Callable[..., ExecutionBatch]) -> None:
+        original = getattr(executions, name)
 
         def watched(*arguments: Any, **options: Any) -> None:
             batch = batch_of(*arguments)
@@ -507,19 +498,16 @@ def _watch_executions(machine: SimMachine, witness: Witness) -> None:
                 witness.executions_written(machine, batch)
             original(*arguments, **options)
 
-        setattr(owner, name, watched)
+        setattr(executions, name, watched)
 
     def watched_delete(numbers: list[bytes]) -> None:
         _show_removal(machine, witness, machine._context.tables.executions, numbers)
         delete(numbers)
 
-    if machine._context.level < levels.LEVEL_4:
-        watch(executions.earlier, "put_groups", groups.as_batch)
-    else:
-        for name in ("append", "write"):
-            watch(executions, name, lambda batch, *_results: batch)
-        for name in ("add", "put"):
-            watch(executions, name, lambda key, row: ExecutionBatch.of_rows([key], [row]))
+    for name in ("append", "write"):
+        watch(name, lambda batch, *_results: batch)
+    for name in ("add", "put"):
+        watch(name, lambda key, row: ExecutionBatch.of_rows([key], [row]))
     executions.delete = watched_delete  # type: ignore[method-assign, assignment]
 
 

@@ -5,7 +5,6 @@ An execution that kills its workers must become a dead letter within six crashes
 
 from collections import Counter, defaultdict
 
-from raftsched.model import levels
 from raftsched.model.limits import MAX_LOST_LEASES
 from raftsched.model.losses import Losses
 from raftsched.model.transitions import ExecutionState
@@ -47,7 +46,7 @@ class WorkerGroupWatch:
             if len(leased) > 1:
                 self._accompanied |= leased
             return
-        if after.lost_leases > before.lost_leases and context.level >= levels.LEVEL_2:
+        if after.lost_leases > before.lost_leases:
             self._lost(context, execution, after)
         elif after.status != ExecutionState.PENDING:
             del self._crashes[execution]

@@ -5,8 +5,6 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from unittest import mock
 
 from raftsched.dispatch import fire_ahead, fire_loop, sweep_loop
-from raftsched.state.earlier import fire_order
-from raftsched.state.earlier.scheduler import mixed_lanes, ready
 from raftsched.state.scheduler import lanes
 
 # The tenant whose jobs come in bursts, under a concurrency limit of one.
@@ -20,9 +18,6 @@ OTHERS = (4, 10)
 
 _SMALL = (
     (lanes, "FULL", 4),
-    (fire_order, "FEW_LANES", 1),
-    (ready, "MIXED_FROM", 1),
-    (mixed_lanes, "MOST_MIXED", 12),
     (fire_ahead, "FULL", 4),
     (fire_ahead, "CHUNK_ROWS", 6),
     (fire_ahead, "SLICE_ROWS", 60),

@@ -10,7 +10,6 @@ from collections.abc import Sequence
 
 from raftsched.api.jobs.convert import create_jobs_command
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.limits import DAY_MS, HOUR_MS, MINUTE_MS, YEAR_MS
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
@@ -44,8 +43,7 @@ class Outages:
         if timeline.now_s >= self._fault_s:
             return
         engine = next((node.live.engine for node in self._nodes if node.is_responsive and node.leads), None)
-        # The earlier levels do not record all these ticks.
-        if engine is None or engine.machine.level < levels.LEVEL_4:
+        if engine is None:
             timeline.after(2 * MILLISECOND_US, self._change_jobs)
             return
         known = engine.machine.counters.jobs

@@ -1,96 +1,36 @@
-"""Simulates rolling upgrades and rollbacks between an earlier release and the current one, during the other faults.
+"""Simulates rolling upgrades and rollbacks between the previous release and the current one, during the other faults.
 
 A cluster's level selects its replicated behaviour, and rises once all nodes can run the next level. A simulated old
-node is the current code, advertising only the old release's levels. That alone cannot reveal a change that lacks its
-level check. So the real old release afterwards replays the entries of its levels, and must reach the same digests.
+node is the current code, advertising only the old release's level. That alone cannot reveal a change that lacks its
+level check. So the real old release afterwards replays the entries of its level, and must reach the same digests.
 """
 
 import random
-import re
 from dataclasses import replace
-from types import ModuleType
-from zipfile import ZipFile
 
 from raftsched.model.levels import Release
 from raftsched.raft.membership import Membership
-from raftsched.state.earlier import fire_order
-from raftsched.state.earlier.scheduler import mixed_lanes, ready
 from raftsched.state.machine import Machine
-from raftsched.state.scheduler import lanes
 from tests.released.golden import Log
-from tests.released.releases import PREVIOUS, Released
+from tests.released.releases import PREVIOUS
 from tests.sim.checks.witness import Witness
 from tests.sim.faults import backlogs
 from tests.sim.world.node import SimNode
 from tests.sim.world.timeline import SECOND_US, Timeline, Violation
 
-# The release on which all nodes start. Tests of older levels patch in an older release.
-ORIGIN = PREVIOUS
+OLD = Release(str(PREVIOUS), highest=PREVIOUS.level)
 NEW = Release("today")
 PINNED = replace(NEW, pins_level=True)
 
 STEP_S = (1.0, 8.0)
 
 # The state machine's sizes that some seeds shrink, with their production values. They affect the stored bytes, so the
-# replay must use the same values.
+# replay must use the same values. It fails if the previous release has no constant of that name.
 _SIZES = {
     (module, name): getattr(module, name)
     for module, name, _ in backlogs._SMALL
     if module.__name__.startswith(("raftsched.state.", "raftsched.store."))
 }
-# For each release that can be ORIGIN: its dotted name for each constant of `_SIZES`, or None if it has no such size.
-_RELEASED_AS: dict[str, dict[tuple[ModuleType, str], str | None]] = {
-    "0.1.0": {
-        (lanes, "FULL"): "raftsched.state.lanes.FULL",
-        (fire_order, "FEW_LANES"): None,
-        (ready, "MIXED_FROM"): None,
-        (mixed_lanes, "MOST_MIXED"): None,
-    },
-    "0.2.0": {
-        (lanes, "FULL"): "raftsched.state.memory.lanes.FULL",
-        (fire_order, "FEW_LANES"): "raftsched.state.rules.fire_order.FEW_LANES",
-        (ready, "MIXED_FROM"): "raftsched.state.memory.ready.MIXED_FROM",
-        (mixed_lanes, "MOST_MIXED"): "raftsched.state.memory.mixed_lanes.MOST_MIXED",
-    },
-    "0.3.0": {
-        (lanes, "FULL"): "raftsched.state.memory.lanes.FULL",
-        (fire_order, "FEW_LANES"): "raftsched.state.rules.firing.fire_order.FEW_LANES",
-        (ready, "MIXED_FROM"): "raftsched.state.memory.ready.MIXED_FROM",
-        (mixed_lanes, "MOST_MIXED"): "raftsched.state.memory.mixed_lanes.MOST_MIXED",
-    },
-    "0.4.0": {
-        (lanes, "FULL"): "raftsched.state.scheduler.lanes.FULL",
-        (fire_order, "FEW_LANES"): "raftsched.state.earlier.fire_order.FEW_LANES",
-        (ready, "MIXED_FROM"): "raftsched.state.earlier.scheduler.ready.MIXED_FROM",
-        (mixed_lanes, "MOST_MIXED"): "raftsched.state.earlier.scheduler.mixed_lanes.MOST_MIXED",
-    },
-    "0.5.0": {
-        (lanes, "FULL"): "raftsched.state.scheduler.lanes.FULL",
-        (fire_order, "FEW_LANES"): "raftsched.state.earlier.fire_order.FEW_LANES",
-        (ready, "MIXED_FROM"): "raftsched.state.earlier.scheduler.ready.MIXED_FROM",
-        (mixed_lanes, "MOST_MIXED"): "raftsched.state.earlier.scheduler.mixed_lanes.MOST_MIXED",
-    },
-}
-_RELEASED_AS |= {version: {**_RELEASED_AS["0.5.0"]} for version in ("0.6.0", "0.7.0", "1.0.0")}
-
-
-def released_names(release: Released) -> dict[tuple[ModuleType, str], str]:
-    """Returns the release's dotted name for each constant of `_SIZES` that the release has.
-
-    Raises LookupError if `_RELEASED_AS` lacks an entry, or names a constant that the release's wheel does not define.
-    The replay would ignore a wrong name, and run with the production size.
-    """
-    names = _RELEASED_AS.get(str(release), {})
-    if missing := [f"{module.__name__}.{name}" for module, name in _SIZES if (module, name) not in names]:
-        raise LookupError(f"_RELEASED_AS has no entry for {missing} in release {release}")
-    with ZipFile(release.wheel) as wheel:
-        for dotted in filter(None, names.values()):
-            module_name, _, constant = dotted.rpartition(".")
-            file = module_name.replace(".", "/") + ".py"
-            source = wheel.read(file).decode() if file in wheel.namelist() else ""
-            if not re.search(rf"^{constant} = ", source, re.MULTILINE):
-                raise LookupError(f"release {release} does not define {dotted}")
-    return {size: dotted for size in _SIZES if (dotted := names[size]) is not None}
 
 
 class Upgrades:
@@ -108,14 +48,13 @@ class Upgrades:
         self._witness = witness
         self._rng = rng
         self._ready_s = ready_s
-        self._old = Release(str(ORIGIN), highest=ORIGIN.level)
         self._pinned_node = rng.choice(nodes)
         # The nodes that have been given the current release without a pinned level.
         self._were_ready: set[int] = set()
         self._old_log = Log("simulation", [])
         self._has_risen = False
         for node in nodes:
-            node.release = self._old
+            node.release = OLD
         witness.on_new_entry = self._applied
 
     def start(self) -> None:
@@ -128,16 +67,16 @@ class Upgrades:
             self._install(node, NEW)
 
     def compare_with_previous_release(self) -> None:
-        """Raises Violation if the real old release reaches another state when it replays the entries of its levels."""
+        """Raises Violation if the real old release reaches another state when it replays the entries of its level."""
         shrunk = [
-            f"{dotted}={getattr(module, name)}"
-            for (module, name), dotted in released_names(ORIGIN).items()
-            if getattr(module, name) != _SIZES[module, name]
+            f"{module.__name__}.{name}={getattr(module, name)}"
+            for (module, name), usual in _SIZES.items()
+            if getattr(module, name) != usual
         ]
-        replay = ORIGIN.run("-m", "tests.released.golden", *shrunk, given=self._old_log.line())
+        replay = PREVIOUS.run("-m", "tests.released.golden", *shrunk, given=self._old_log.line())
         for index, digest in Log.of_line(replay).digests:
             if not self._witness.has_state_at(index, bytes.fromhex(digest)):
-                raise Violation(f"release {ORIGIN} has another state at {index}: a change is not behind its level")
+                raise Violation(f"release {PREVIOUS} has another state at {index}: a change is not behind its level")
 
     def _later(self) -> None:
         self._timeline.after(int(self._rng.uniform(*STEP_S) * SECOND_US), self._step)
@@ -146,7 +85,7 @@ class Upgrades:
         if self._timeline.now_s < self._ready_s and not self._has_risen:
             node = self._rng.choice(self._nodes)
             forward = PINNED if node is self._pinned_node else NEW
-            self._install(node, self._rng.choice((self._old, forward, forward)))
+            self._install(node, self._rng.choice((OLD, forward, forward)))
         elif left := [node for node in self._nodes if node.release != NEW]:
             self._install(self._rng.choice(left), NEW)
         else:
@@ -165,7 +104,7 @@ class Upgrades:
             node.stop() if node.is_responsive and self._rng.random() < 0.5 else node.crash()
 
     def _applied(self, machine: Machine, entry: bytes) -> None:
-        if machine.level <= self._old.highest:
+        if machine.level <= OLD.highest:
             self._old_log.entries.append(entry)
             self._old_log.terms.append(machine.applied_term)
             if machine.counters.unintelligible:

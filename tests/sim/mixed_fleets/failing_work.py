@@ -2,14 +2,14 @@
 
 * While the service and the workers are sound, healthy jobs start at most 20 s later than in the *control*: a run
   without any circuits. The exception is a job that no rule of probes can find (`_is_hidden`).
-* In an outage, or beside a broken worker, about as few healthy jobs die as at level 6, or fewer. Each outage may
-  also cost the jobs that the attempts of one streak can end, since the streak is longer than at level 6.
+* In an outage, or beside a broken worker, about as few healthy jobs die as a *baseline* says, or fewer. Each outage may
+  also cost the jobs that the attempts of one streak can end. Unless a test has a stricter baseline, it is the control.
 """
 
 import math
 from collections.abc import Sequence
 
-from raftsched.model import circuit_settings, levels
+from raftsched.model import circuit_settings
 from tests.sim.mixed_fleets.mixes import Job, Mix, drawn
 from tests.sim.mixed_fleets.playback import Record, play
 from tests.sim.world.timeline import Violation
@@ -17,17 +17,17 @@ from tests.sim.world.timeline import Violation
 MOST_DELAY_S = 20
 # A healthy job is hidden among at least this many bad ones for each healthy one.
 HIDING_RATIO = 5
-# The dead letters may exceed those of level 6 by this fraction, plus this number.
+# The dead letters may exceed the baseline by this fraction, plus this number.
 EXCESS_FRACTION, EXCESS_JOBS = 0.25, 10
 
 
-def check_mix(seed: int, level: int = levels.HIGHEST, mix: Mix | None = None) -> str:
+def check_mix(seed: int, mix: Mix | None = None, baseline: int | None = None) -> str:
     """Returns what it has measured. Raises Violation."""
     again = "repeat this test" if mix else f"python -m tests.sim --fleets --seed {seed}"
     mix = mix or drawn(seed)
     try:
-        record = play(seed, mix, level)
-        return f"{check_delays(seed, mix, record)}; {check_deaths(seed, mix, record)}"
+        record = play(seed, mix)
+        return f"{check_delays(seed, mix, record)}; {check_deaths(seed, mix, record, baseline)}"
     except Violation as error:
         raise Violation(f"seed {seed}: {error}\n{mix}\nagain: {again}") from error
 
@@ -76,14 +76,15 @@ def _is_hidden(job: Job, jobs: Sequence[Job]) -> bool:
     return bad >= HIDING_RATIO * (len(alike) - bad) and any(one.error and one.sent_s >= job.sent_s for one in own)
 
 
-def check_deaths(seed: int, mix: Mix, record: Record) -> str:
+def check_deaths(seed: int, mix: Mix, record: Record, baseline: int | None) -> str:
     if not record.dead:
         return "none dies"
-    earlier = len(play(seed, mix, levels.LEVEL_6).dead)
-    measured = f"{len(record.dead)} die, and {earlier} at level 6"
+    if baseline is None:
+        baseline = len(play(seed, mix, has_circuits=False).dead)
+    measured = f"{len(record.dead)} die, and the baseline is {baseline}"
     settings, jobs = circuit_settings.CURRENT, mix.jobs()
     streaks = len(mix.outages) * (settings.breaker_jobs if mix.breaker else settings.handler_streak)
     in_streaks = streaks // min(jobs[number].workload.max_attempts for number in record.dead)
-    if len(record.dead) - in_streaks > (1 + EXCESS_FRACTION) * earlier + EXCESS_JOBS:
+    if len(record.dead) - in_streaks > (1 + EXCESS_FRACTION) * baseline + EXCESS_JOBS:
         raise Violation(f"dead letters: {measured}")
     return measured

@@ -8,7 +8,6 @@ from itertools import groupby
 
 from raftsched import Context, PermanentError, RetryAfter
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import get_execution
 from raftsched.state.results import Rejected, Result
@@ -37,9 +36,9 @@ class Record:
     ended_s: float = 0
 
 
-def play(seed: int, mix: Mix, level: int = levels.HIGHEST, *, has_circuits: bool = True) -> Record:
+def play(seed: int, mix: Mix, *, has_circuits: bool = True) -> Record:
     """Raises Violation if a check of the witness fails."""
-    with cluster(seed, mix.nodes, level, _ROUND_US) as (simulation, start_worker):
+    with cluster(seed, mix.nodes, _ROUND_US) as (simulation, start_worker):
         return _Playback(simulation, start_worker, mix).run(has_circuits=has_circuits)
 
 

@@ -2,19 +2,18 @@
 
 import random
 
-from raftsched.model import levels
 from tests.sim.mixed_fleets.scenarios import SCENARIOS, Scenario
 from tests.sim.mixed_fleets.world import Fleet, cluster
 from tests.sim.simulation import Outcome
 from tests.sim.world.timeline import Violation
 
 
-def run_mixed_fleet(seed: int, level: int = levels.HIGHEST, scenario: Scenario | None = None) -> Outcome:
+def run_mixed_fleet(seed: int, scenario: Scenario | None = None) -> Outcome:
     """Raises Violation."""
     in_turn = SCENARIOS[seed % len(SCENARIOS)]
     rng, scenario = random.Random(f"fleet {seed}"), scenario or in_turn
     nodes = rng.choice((1, 3, 1))
-    with cluster(seed, nodes, level) as (simulation, start_worker):
+    with cluster(seed, nodes) as (simulation, start_worker):
         fleet, timeline = Fleet(simulation, start_worker, rng), simulation.timeline
         name = f"{scenario.__name__} on {nodes} nodes"
         try:

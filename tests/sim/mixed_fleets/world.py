@@ -13,7 +13,6 @@ from pathlib import Path
 
 from raftsched import Context, StopReason
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.results import Rejected, Result
 from raftsched.v1 import limit_pb2
 from tests.sim.actors.sdk_worker import SdkWorker, StartWorker, sdk_workers
@@ -68,9 +67,7 @@ class Run:
 
 
 @contextmanager
-def cluster(
-    seed: int, nodes: int, level: int, round_us: tuple[int, int] = ROUND_US
-) -> Iterator[tuple[Simulation, StartWorker]]:
+def cluster(seed: int, nodes: int, round_us: tuple[int, int] = ROUND_US) -> Iterator[tuple[Simulation, StartWorker]]:
     """Yields a healthy cluster without faults or workers. All checks of the witness apply, such as that of digests."""
     settings = Settings(
         nodes=nodes, workers=0, clients=0, session_ttl_ms=10_000, log_keep_entries=None, round_us=round_us
@@ -82,7 +79,6 @@ def cluster(
         sdk_workers(simulation) as start_worker,
     ):
         for node in simulation.nodes:
-            node.release = levels.Release("today", highest=level)
             node.start()
         simulation.until(10 * SECOND_US, simulation.is_healthy, "all nodes ready under one leader")
         yield simulation, start_worker

@@ -112,7 +112,6 @@ def _take_early(context: ApplyContext, shards: Any, limit: int) -> Any:
 def _overlaps() -> Iterator[None]:
     """Starts each occurrence even if its job has unfinished executions."""
     with (
-        mock.patch("raftsched.state.earlier.fire._busy_executions", return_value=frozenset()),
         mock.patch("raftsched.state.rules.firing.fire_plan.FirePlan._find_overlaps"),
         mock.patch("raftsched.state.rules.occurrences.overlap._is_unfinished", return_value=False),
     ):

@@ -12,7 +12,6 @@ from raftsched.model.tick_search import TickSearch
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import restamp, update
 from raftsched.state.context import ApplyContext
-from raftsched.state.earlier import fire
 from raftsched.state.memory import profiles, tick_versions
 from raftsched.state.memory.sweep_marks import SweepMarks
 from raftsched.state.rules.dependencies import instances
@@ -20,9 +19,7 @@ from raftsched.state.rules.due_index import due
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.requests import request_ids
 from raftsched.state.rules.retention import expired_executions
-from raftsched.store import id_columns, keys, rows
-from raftsched.store.unmigrated import due_rows
-from raftsched.store.unmigrated.due_rows import Taken
+from raftsched.store import keys, rows
 from raftsched.store.jobs.dependency_rows import Work
 from tests.sim.mutants.general_mutants import Mutant
 
@@ -67,10 +64,6 @@ def _processed_until_now(context: ApplyContext, _job: bytes, _row: bytes) -> int
     return context.now_ms
 
 
-def _take_ahead(context: ApplyContext, column: bytes) -> Taken:
-    return Taken.of(due_rows.remove_named(context.writer, id_columns.split(column, keys.DUE_BYTES)).items())
-
-
 _take_named = due.take_named
 
 
@@ -88,7 +81,6 @@ def _ahead_too_early() -> Iterator[None]:
     """Fires jobs ahead of a backlog before they are due, as a node with a fast clock would propose."""
     with (
         mock.patch.object(FireAhead, "scan", _scan_early),
-        mock.patch.object(fire, "_take_ahead", _take_ahead),
         mock.patch.object(due, "take_named", _take_named_early),
     ):
         yield

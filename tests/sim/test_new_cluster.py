@@ -8,7 +8,7 @@ import pytest
 from raftsched.model import levels
 from raftsched.model.levels import Release
 from raftsched.v1 import job_pb2
-from tests.sim.faults.upgrades import PINNED
+from tests.sim.faults.upgrades import NEW, OLD, PINNED
 from tests.sim.simulation import Settings, Simulation
 from tests.sim.world.calls import CallResult
 from tests.sim.world.node import SimNode
@@ -52,10 +52,7 @@ def cluster(tmp_path: Path) -> Iterator[NewCluster]:
 
 @pytest.mark.parametrize(
     ("release", "level"),
-    [
-        *((Release(name, highest=level), level) for level, name in levels.RELEASE_OF_LEVEL.items()),
-        (PINNED, levels.FIRST),
-    ],
+    [(OLD, levels.LOWEST), (PINNED, levels.LOWEST), (NEW, levels.HIGHEST)],
     ids=str,
 )
 def test_a_member_that_starts_late_counts(cluster: NewCluster, release: Release, level: int) -> None:
@@ -105,7 +102,7 @@ def test_a_node_with_an_empty_disk_gets_the_level_from_the_log(cluster: NewClust
     assert (node.replica.first_log_index, node.live.engine.machine.level) == (1, levels.HIGHEST)
 
 
-def test_a_call_before_the_first_entry_may_use_a_setting_of_a_later_level(cluster: NewCluster) -> None:
+def test_a_call_before_the_first_entry_succeeds(cluster: NewCluster) -> None:
     job = job_pb2.Job(handler="mail", delay={"seconds": 1}, concurrency_key="a", concurrency_rate_per_s=1)
     results: list[CallResult] = []
     cluster.elect().serve("batch", job_pb2.BatchCreateJobsRequest(jobs=[job], request_id="a"), 10.0, results.append)
