@@ -16,11 +16,17 @@ from raftsched.state.results import Leased, Result
 @contextmanager
 def serves_each_worker_alone() -> Iterator[None]:
     """Each report, heartbeat and lease is a command of its own, and nothing bounds the number of leases."""
-    commands = LeasePlanner._commands
+    command, plan = LeasePlanner._command, LeasePlanner.plan
+    further: list[Proposal] = []
 
-    def singly(planner: LeasePlanner, group: Any, shares: Mapping[Any, int], *_rest: object) -> Iterator[Proposal]:
-        for stream, limit in shares.items():
-            yield from commands(planner, group, {stream: limit}, limit, Division(None))
+    def singly(planner: LeasePlanner, group: Any, shares: Mapping[Any, int], *_rest: object) -> Proposal:
+        first, *others = (command(planner, group, {one: limit}, limit, Division(None)) for one, limit in shares.items())
+        further.extend(others)
+        return first
+
+    def plan_all(planner: LeasePlanner, *bounds: Any) -> list[Proposal]:
+        further.clear()
+        return plan(planner, *bounds) + further
 
     def choose_all(_planner: LeasePlanner, group: Any, *_bounds: object, **_options: object) -> dict[Any, int]:
         return {stream: stream.limit for stream in group.available}
@@ -28,7 +34,7 @@ def serves_each_worker_alone() -> Iterator[None]:
     with (
         mock.patch.object(rounds, "merge", lambda _operation, waiting, _propose_alone: waiting),
         mock.patch.object(merging, "plan", lambda _context, entry: entry),
-        mock.patch.multiple(LeasePlanner, _commands=singly, _choose=choose_all),
+        mock.patch.multiple(LeasePlanner, _command=singly, plan=plan_all, _choose=choose_all),
     ):
         yield
 
