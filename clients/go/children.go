@@ -76,7 +76,7 @@ func (c *call) upload(ctx context.Context, jobs iter.Seq2[JobSpec, error]) (*pb.
 		if err := c.e.endedBy(); err != nil {
 			return nil, err
 		}
-		page.Concurrent = c.e.hasJournal && c.isConcurrent()
+		page.Concurrent = c.isConcurrent()
 		response, err := pb.NewChildServiceClient(c.e.client).SpawnChildren(ctx, page)
 		page.Offset, page.Jobs, pageBytes = page.Offset+uint32(len(page.Jobs)), nil, 0
 		var typed *Error

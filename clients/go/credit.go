@@ -21,7 +21,7 @@ func (s *session) planCredit(home *stream, now time.Duration) {
 		prefetch = max(0, prefetch-len(s.unsent.reports)-len(s.resends.reports))
 	}
 	free, valid := s.Concurrency-s.running-len(s.waiting), s.valid(now)
-	if s.draining || s.isFull() {
+	if s.draining || s.isFull() || now < s.awaitsUpgradeUntil {
 		free, prefetch, tolerated = 0, 0, 0
 	}
 	unassigned := free + tolerated
@@ -32,7 +32,7 @@ func (s *session) planCredit(home *stream, now time.Duration) {
 	}
 	for _, st := range s.streams {
 		st.planned = credit{}
-		if st == home || !st.usable() || st.suspect || !st.usesExchanges {
+		if st == home || !st.usable() || st.suspect {
 			continue
 		}
 		keeps := st.credit.total == 1 && free+tolerated > 1
@@ -64,7 +64,7 @@ func (s *session) offeredSlots() uint32 {
 }
 
 func (st *stream) creditChanged() bool {
-	return st.planned.total != st.credit.total || st.usesExchanges && st.planned.slots > st.credit.slots
+	return st.planned.total != st.credit.total || st.planned.slots > st.credit.slots
 }
 
 // addCredit sends the planned credit if it has changed, along with the worker's number of slots (rule W51).
@@ -72,9 +72,7 @@ func (st *stream) addCredit(slots uint32) {
 	if st.creditChanged() {
 		message := &pb.Credit{Total: uint64(st.received + st.planned.total), Withdraw: st.planned.total < st.credit.total}
 		message.Slots = &slots
-		if st.usesExchanges {
-			message.Prefetch = uint32(st.planned.total - st.planned.slots)
-		}
+		message.Prefetch = uint32(st.planned.total - st.planned.slots)
 		st.add(&pb.WorkerMessage{Message: &pb.WorkerMessage_Credit{Credit: message}})
 		st.credit = st.planned
 	}

@@ -24,7 +24,7 @@ func connected(t *testing.T, slots, nodes int) (*session, *stream) {
 	s.validUntil, s.lastHeartbeat.sent, s.spare = uptime()+time.Hour, uptime(), true
 	for range nodes {
 		queued := make(chan *pb.WorkerMessage, 99)
-		s.streams = append(s.streams, &stream{queued: queued, cancel: func(error) {}, renewed: true, usesExchanges: true})
+		s.streams = append(s.streams, &stream{queued: queued, cancel: func(error) {}, renewed: true})
 	}
 	return s, s.streams[0]
 }

@@ -109,16 +109,10 @@ func (st *stream) routineAt() time.Duration {
 // add puts a message into the stream's next exchange, and thereby makes that exchange due.
 func (st *stream) add(part *pb.WorkerMessage) { st.parts = append(st.parts, part) }
 
-// sendParts sends the added messages as one exchange, or one by one to a node that has no exchanges (rule W44).
+// sendParts sends the added messages as one exchange (rule W44).
 func (st *stream) sendParts() {
 	parts := st.parts
 	st.parts, st.hasReports = nil, false
-	if !st.usesExchanges {
-		for _, part := range parts {
-			st.send(part)
-		}
-		return
-	}
 	for some := range slices.Chunk(parts, maxParts) {
 		st.send(&pb.WorkerMessage{Message: &pb.WorkerMessage_Exchange{Exchange: &pb.WorkerExchange{Messages: some}}})
 	}

@@ -49,16 +49,10 @@ type Execution struct {
 	// output is nil until the handler asks for a writer, or returns.
 	output             atomic.Pointer[output]
 	keepsSuccessOutput atomic.Bool
-	// keepsLongOutput means that the cluster stores both ends of the output, and checkpoints.
-	keepsLongOutput bool
 	// ctx ends when the worker stops the handler. Unlike the handler's context, no middleware can replace it.
 	ctx context.Context
-	// hasJournal means that the cluster keeps a journal under this lease, and hasEntries that earlier runs have used it.
-	hasJournal, hasEntries bool
-	// smallResult means that the cluster is below level 5, and stores no large results.
-	smallResult bool
-	// smallSteps means that the cluster is below level 8, and stores no large results of steps.
-	smallSteps bool
+	// hasEntries means that earlier runs have written to the journal.
+	hasEntries bool
 	strict     bool
 	// grace is the grace time of a run that starts at most once, and otherwise 0.
 	grace time.Duration

@@ -186,19 +186,10 @@ func (f *flow) amend(ctx context.Context, request *pb.AmendJournalRequest) (*pb.
 	return response, nil
 }
 
-// tooOld ends a run that needs a journal and has none.
-func (f *flow) tooOld(feature string) error {
-	message := feature + " needs cluster level 5: upgrade every node to 0.5.0"
-	return f.end(&Error{Code: codes.FailedPrecondition, Reason: "NODE_TOO_OLD", Message: message})
-}
-
 // inFlow runs the body of a call, unless the run's other calls or its journal forbid it. The body answers from the
 // call's entry if that is settled, and otherwise asks the cluster.
 func (e *Execution) inFlow(id callID, body func(*call) error) error {
 	f, succeeded := e.ensureFlow(), false
-	if e.strict && !e.hasJournal {
-		return f.tooOld("a strict handler")
-	}
 	if err := f.read(); err != nil {
 		return err
 	}
@@ -348,9 +339,6 @@ func permanentIfRefused(err error) error {
 // execution that has passed this point with the old code, and true for all others. Every run gets the same answer.
 func (e *Execution) Patched(ctx context.Context, name string) (applies bool, err error) {
 	f, id := e.ensureFlow(), callID{entryType: patchEntry, name: name}
-	if !e.hasJournal {
-		return false, f.tooOld("Patched")
-	}
 	if err := cmp.Or(f.read(), checkEntryName(name)); err != nil {
 		return false, err
 	}
@@ -453,7 +441,7 @@ func (f *flow) checkSnooze(err error, reopenedSteps []string) error {
 			failed = f.latest.final(f.failures.calls, reopenedSteps)
 		}
 	})
-	if failed == "" || !f.e.hasJournal || !f.e.isSnooze(err) || f.e.isDraining() {
+	if failed == "" || !f.e.isSnooze(err) || f.e.isDraining() {
 		return nil
 	}
 	text := fmt.Sprintf("the handler may snooze forever, because it has gone past the failure of %s, which every later "+

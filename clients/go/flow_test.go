@@ -182,18 +182,3 @@ func TestAHandlerThatComparesErrorsDirectlyGetsTheOriginalAtItsRetry(t *testing.
 		return Snooze(0)
 	}).succeedsWith("card", "card")
 }
-
-func TestNewCallsEndARunThatHasNoJournal(t *testing.T) {
-	ctx := t.Context()
-	for _, call := range []func(*Execution){
-		func(e *Execution) { e.Patched(ctx, "new") },
-		func(e *Execution) { WaitAny[any](ctx, e, []string{"a", "b"}) },
-		func(e *Execution) { e.Sleep(ctx, 0) },
-		func(e *Execution) { RunStepWithRetry(ctx, e, "a", func() (int, error) { return 0, nil }) },
-		func(e *Execution) { e.strict = true; e.Wait(ctx) },
-	} {
-		e := &Execution{}
-		call(e)
-		equal(t, errors.Is(e.endedBy(), Reason("NODE_TOO_OLD")), true)
-	}
-}

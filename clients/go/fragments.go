@@ -18,7 +18,6 @@ const (
 
 // fragments holds the large messages of one stream, which travel in fragments (rule W49).
 type fragments struct {
-	usesFragments bool
 	// arrived is the beginning of the lease with the token arriving. Both are zero if there is none.
 	arrived  []byte
 	arriving uint64
@@ -30,7 +29,7 @@ type fragments struct {
 
 // addReport is like add, for an Ack or a Fail whose reports have this size.
 func (st *stream) addReport(message *pb.WorkerMessage, bytes int, isRepeat bool) {
-	if bytes <= maxWholeRepeatBytes || bytes <= maxWholeBytes && !isRepeat || !st.usesFragments || message.GetAck() == nil {
+	if bytes <= maxWholeRepeatBytes || bytes <= maxWholeBytes && !isRepeat || message.GetAck() == nil {
 		st.add(message)
 	} else if data, err := proto.Marshal(message); err != nil {
 		st.cancel(err)

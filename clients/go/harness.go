@@ -188,7 +188,6 @@ func (h *Harness) nextAttempt(job *pb.Job, logger *slog.Logger) (*Execution, err
 		LastProgress: h.LastProgress,
 		client:       &Client{harness: h, logger: logger, config: Config{tokens: &tokenSource{}}},
 		draining:     h.draining,
-		hasJournal:   true,
 	}
 	if job.AtMostOnce {
 		e.grace = cmp.Or(job.AtMostOnceGrace.AsDuration(), defaultGrace)

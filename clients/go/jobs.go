@@ -282,6 +282,9 @@ func createRequest(handler string, payload any, options []Option) (*pb.CreateJob
 	if request.Job.GetKey() == "" && request.Job.GetIfWaiting() != pb.IfWaiting_IF_WAITING_UNSPECIFIED {
 		return nil, invalid("key", "JobKey and IfWaiting need a key that is not empty")
 	}
+	if request.Job.GetRetry().GetMaxAttempts() == zeroAttempts {
+		return nil, invalid("retry.max_attempts", "must be between 1, which means no retries, and %d", maxAttempts)
+	}
 	return request, nil
 }
 

@@ -100,6 +100,10 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 		st.add(&pb.WorkerMessage{Message: &pb.WorkerMessage_Receipt{Receipt: &pb.Receipt{Token: message.Token}}})
 	}
 	st.useCredit(len(message.ExecutionIds))
+	if !message.AllowsLargeSteps {
+		s.awaitUpgrade(message)
+		return
+	}
 	upstreams := map[uint64][]*pb.UpstreamExecution{}
 	for _, entry := range message.Upstreams {
 		upstreams[entry.ExecutionId] = slices.Concat(entry.Executions, entry.Others)
@@ -135,12 +139,7 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 			LastProgress: message.Progress[id].GetValue(),
 			client:       s.client,
 			draining:     s.drainBegun,
-			smallResult:  !message.AllowsLargeResults,
-			smallSteps:   !message.AllowsLargeSteps,
-			hasJournal:   message.HasJournals,
 			hasEntries:   message.JournalEntries[id] > 0,
-
-			keepsLongOutput: message.KeepsLongOutput,
 		}}
 		// Without a claim, the snooze for an unknown handler uses up no attempt.
 		if kind.AtMostOnceGraceMs > 0 && s.handlers[l.Handler] != nil {
@@ -163,6 +162,18 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 	}
 	s.keepChecking(now)
 	s.startWaiting()
+}
+
+// awaitUpgrade releases a lease that lacks features on which handlers rely, and asks for no work for a while (rule J2).
+func (s *session) awaitUpgrade(message *pb.LeaseBatch) {
+	const wait = 10 * time.Second
+	if s.awaitsUpgradeUntil == 0 {
+		s.Logger.Error("NODE_TOO_OLD: this worker runs nothing until every node is upgraded and none has [upgrade] hold = true")
+	}
+	s.awaitsUpgradeUntil = uptime() + wait
+	for _, id := range message.ExecutionIds {
+		s.release(message.Token, id)
+	}
 }
 
 // column returns item i of a repeated field of a LeaseBatch. The node omits the field if all items equal the default.

@@ -40,7 +40,7 @@ func (r registration) within(middleware []Middleware) handler {
 		e.ctx, e.strict = ctx, r.strict
 		defer e.endOutput()
 		result, err := h.recovering(ctx, e, payload)
-		if e.hasEntries || e.hasJournal && e.flow.Load() != nil {
+		if e.hasEntries || e.flow.Load() != nil {
 			err = e.ensureFlow().conclude(err)
 		}
 		return result, err

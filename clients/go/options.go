@@ -3,6 +3,7 @@ package raftsched
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -43,7 +44,7 @@ func Every(interval time.Duration) Option {
 }
 
 // EveryDays runs the job at start, and then at this interval of days. It keeps the local time of start in an IANA time
-// zone, also when clocks change. It needs cluster level 7.
+// zone, also when clocks change.
 func EveryDays(days int, start time.Time, timeZone string) Option {
 	return func(r *pb.CreateJobRequest) {
 		cron := &pb.Cron{Expression: fmt.Sprintf("@every %dd", days), TimeZone: timeZone, Start: timestamppb.New(start)}
@@ -60,11 +61,15 @@ func Namespace(name string) Option { return func(r *pb.CreateJobRequest) { r.Job
 // Queue puts the job into a queue other than "default".
 func Queue(name string) Option { return func(r *pb.CreateJobRequest) { r.Job.Queue = name } }
 
+// zeroAttempts stands for the 0 of Retry(0, …) until that is refused. In a RetryPolicy, 0 would select the default.
+const zeroAttempts = math.MaxUint32
+
 // Retry sets the maximum number of attempts, and the delay before the first retry. The delay doubles with each retry.
+// One attempt means no retries, and 0 is refused.
 func Retry(attempts uint32, backoff time.Duration) Option {
 	return func(r *pb.CreateJobRequest) {
 		policy := retryPolicy(r)
-		policy.MaxAttempts, policy.InitialBackoff = attempts, durationpb.New(backoff)
+		policy.MaxAttempts, policy.InitialBackoff = cmp.Or(attempts, zeroAttempts), durationpb.New(backoff)
 	}
 }
 
@@ -75,7 +80,7 @@ func RunTimeout(timeout time.Duration) Option {
 
 // AtMostOnce lets no attempt start twice, for work that is not idempotent. Such a run continues through an outage, and
 // becomes a dead letter if its worker stays away for longer than [AtMostOnceGrace]. A failed attempt is still retried;
-// see [Retry]. It needs cluster level 6.
+// see [Retry].
 func AtMostOnce() Option { return func(r *pb.CreateJobRequest) { r.Job.AtMostOnce = true } }
 
 // AtMostOnceGrace sets how long a run with [AtMostOnce] continues without contact between its worker and the cluster,
@@ -85,7 +90,7 @@ func AtMostOnceGrace(grace time.Duration) Option {
 }
 
 // FIFO starts the job in due order with the other such jobs of its queue, priority and tenant, instead of sharing slot
-// time by handler. It needs cluster level 6.
+// time by handler.
 func FIFO() Option { return func(r *pb.CreateJobRequest) { r.Job.Fifo = true } }
 
 // RequestID makes the create idempotent: all calls with this id register one job, even from several processes.

@@ -17,9 +17,6 @@ const (
 	// A large write is processed in pieces of this size, so that it is never copied whole.
 	outputPieceBytes = 32 << 10
 	checkpointBytes  = 4 << 10
-	// A cluster without LeaseBatch.keeps_long_output stores this much.
-	shortOutputBytes = 8 << 10
-	truncationNotice = "[earlier output truncated]\n"
 	minChunkBytes    = 1 << 10
 	maxChunkBytes    = 64 << 10
 )
@@ -157,26 +154,20 @@ func (o *output) chunk(request *pb.OutputRequest) *pb.OutputChunk {
 	}
 }
 
-// note returns the output so far in the form of this kind of Note.
+// note returns the output so far as a checkpoint or as a final note.
 func (o *output) note(kind pb.OutputKind) *pb.Note {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	size := o.size()
-	switch {
-	case kind == pb.OutputKind_OUTPUT_KIND_FINAL:
-		start := o.tailStart()
-		return &pb.Note{
-			OutputKind: kind, OutputHead: o.between(0, o.headEnd), OmittedBytes: uint64(start - o.headEnd),
-			Output: o.between(start, size),
-		}
-	case kind == pb.OutputKind_OUTPUT_KIND_CHECKPOINT:
+	if kind == pb.OutputKind_OUTPUT_KIND_CHECKPOINT {
 		start := o.startOfLast(checkpointBytes)
 		return &pb.Note{OutputKind: kind, OmittedBytes: uint64(start), Output: o.between(start, size)}
-	case size > shortOutputBytes:
-		start := o.startOfLast(int64(shortOutputBytes - len(truncationNotice)))
-		return &pb.Note{Output: truncationNotice + o.between(start, size)}
 	}
-	return &pb.Note{Output: o.between(0, size)}
+	start := o.tailStart()
+	return &pb.Note{
+		OutputKind: kind, OutputHead: o.between(0, o.headEnd), OmittedBytes: uint64(start - o.headEnd),
+		Output: o.between(start, size),
+	}
 }
 
 // The remaining methods need mu. Their arguments are offsets of bytes that text still has.

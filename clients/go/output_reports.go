@@ -109,10 +109,8 @@ func (l *lease) finalNote() *pb.Note {
 	if o == nil || l.discarded || o.length() == l.finalSize {
 		return nil
 	}
-	if l.finalSize = o.length(); l.keepsLongOutput {
-		return o.note(pb.OutputKind_OUTPUT_KIND_FINAL)
-	}
-	return o.note(pb.OutputKind_OUTPUT_KIND_UNSPECIFIED)
+	l.finalSize = o.length()
+	return o.note(pb.OutputKind_OUTPUT_KIND_FINAL)
 }
 
 // queueOutput adds the output of a stopped handler to the ack buffer. It is called at the stop, because the handler may
@@ -132,7 +130,7 @@ func (l *lease) checkpointDue() time.Time {
 
 func (l *lease) needsCheckpoint(clock time.Time) bool {
 	o := l.writtenOutput()
-	return o != nil && l.keepsLongOutput && !clock.Before(l.checkpointDue()) && o.length() > l.checkpointSize
+	return o != nil && !clock.Before(l.checkpointDue()) && o.length() > l.checkpointSize
 }
 
 // queueCheckpoints adds as many checkpoints as rule W58 allows to the ack buffer, the longest overdue first.

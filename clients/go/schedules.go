@@ -21,7 +21,7 @@ const maxBatchChanges, maxBatchBytes = 5_000, 3 << 20
 var changeField = regexp.MustCompile(`^changes\[(\d+)\](\.save)?`)
 
 // A Schedule describes a named schedule: a job with the name "HANDLER@NAME", which an application saves and removes by
-// NAME. [Task.Recurring] makes one. Named schedules need cluster level 7.
+// NAME. [Task.Recurring] makes one.
 type Schedule struct {
 	name   string
 	spec   JobSpec

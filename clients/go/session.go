@@ -59,6 +59,8 @@ type session struct {
 	hasAbandoned bool
 	// drainBegun is closed when draining is set.
 	drainBegun chan struct{}
+	// awaitsUpgradeUntil is the uptime before which the worker asks for no work, or 0 if no lease has been too old.
+	awaitsUpgradeUntil time.Duration
 	// fatal is the error that ends Run.
 	fatal error
 

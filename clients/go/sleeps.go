@@ -25,7 +25,7 @@ func isSleepSignal(name string) bool {
 // It then returns nil. A sleeping execution uses no slot and no attempt. A duration of zero or less does not suspend.
 //
 // A sleep is a wait, so the code before it runs again; see [Execution.Wait]. It is refused during a step, and for a job
-// with [AtMostOnce]. It needs cluster level 5.
+// with [AtMostOnce].
 func (e *Execution) Sleep(ctx context.Context, duration time.Duration) error {
 	if duration > year {
 		return Permanent(invalid("duration", "is %s, and a sleep may last at most a year", duration))
@@ -43,9 +43,6 @@ func (e *Execution) SleepUntil(ctx context.Context, end time.Time) error {
 }
 
 func (e *Execution) sleep(ctx context.Context, duration time.Duration) error {
-	if !e.hasJournal {
-		return e.ensureFlow().tooOld("a sleep")
-	}
 	id := waitID([]string{sleepSignal}, 0, false)
 	return e.inFlow(id, func(c *call) error {
 		if !isSettled(c.entry) {

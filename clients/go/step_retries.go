@@ -22,7 +22,7 @@ var errAbandoned = errors.New("the handler has returned, so the step gets no fur
 
 // RunStepWithRetry is like [RunStep], and tries the step again by its own retry policy before the handler gets an error.
 // The policy consists of the options [Retry], [MaxBackoff] and [NonRetryable], or of any other [Option] that sets only
-// Job.Retry. It has a job's defaults. It needs cluster level 5.
+// Job.Retry. It has a job's defaults.
 //
 // Between two tries the execution sleeps, so the call returns [ErrSuspended] as [Execution.Sleep] does. Beside concurrent
 // steps, inside another step and with [AtMostOnce], the call blocks during the pause instead, and keeps its slot.
@@ -36,9 +36,6 @@ func RunStepWithRetry[T any](ctx context.Context, e *Execution, name string, wor
 	checked, err := newStepPolicy(policy)
 	if err != nil {
 		return result, Permanent(err)
-	}
-	if !e.hasJournal {
-		return result, e.ensureFlow().tooOld("a step with a retry policy")
 	}
 	return runStep(ctx, e, name, checked, func() (result T, err error) {
 		defer func() {

@@ -116,6 +116,14 @@ func TestAnInvalidPolicyNamesItsField(t *testing.T) {
 	}
 }
 
+func TestZeroAttemptsAreRefusedInsteadOfSelectingTheDefault(t *testing.T) {
+	_, err := newStepPolicy([]Option{Retry(0, time.Second)})
+	equal(t, as[*Error](err).Field, "retry.max_attempts")
+	_, err = createRequest("a", nil, []Option{Retry(0, time.Second), MaxBackoff(time.Hour)})
+	equal(t, as[*Error](err).Field, "retry.max_attempts")
+	equal(t, must(createRequest("a", nil, []Option{MaxBackoff(time.Hour)})).Job.Retry.MaxAttempts, 0)
+}
+
 func TestTheJournalDecidesIfTheCodeLosesOrGainsAPolicy(t *testing.T) {
 	ctx, lost, gained := t.Context(), &deployments{isStrict: true}, &deployments{isStrict: true}
 	equal(t, lost.attempt(ctx, func() error { return lost.retry("card", alwaysDown) }), ErrSuspended)

@@ -99,7 +99,7 @@ func (c *call) attempt(ctx context.Context, t *tries, work func() (any, error)) 
 	if err != nil {
 		return nil, err
 	}
-	stored, err := encodeResult(value, e.stepLimit())
+	stored, err := encodeResult(value, maxStepBytes)
 	if err != nil {
 		record := recordError(err, false, false, e.client.config.tokens)
 		return nil, c.end(cmp.Or(c.complete([]byte(jsonNull), c.stepCall(record, true)), c.resultLost(err)))
@@ -139,7 +139,7 @@ func (c *call) perform(work func() (any, error)) (any, error) {
 // fail records a step's error, and returns the error for the handler.
 func (c *call) fail(err error, panicked bool) error {
 	e, tokens := c.e, c.e.client.config.tokens
-	if !e.hasJournal || e.stoppedBy() != nil || e.endedBy() != nil || e.isSnooze(err) || errors.Is(err, errAbandoned) {
+	if e.stoppedBy() != nil || e.endedBy() != nil || e.isSnooze(err) || errors.Is(err, errAbandoned) {
 		return err
 	}
 	record := recordError(err, panicked, c.isLastTry, tokens)
@@ -181,20 +181,9 @@ func (c *call) resultLost(why error) error {
 
 func (c *call) stepKey() string { return c.e.stepKeyPrefix() + c.id.name }
 
-// stepLimit returns how many bytes a step's result may have under this lease.
-func (e *Execution) stepLimit() int {
-	if e.smallSteps {
-		return maxSmallResultBytes
-	}
-	return maxStepBytes
-}
-
 func (e *Execution) stepKeyPrefix() string { return e.IdempotencyKey() + "/step/" }
 
 func (c *call) stepCall(failure *pb.StepError, resultLost bool) *pb.StepCall {
-	if !c.e.hasJournal {
-		return nil
-	}
 	return &pb.StepCall{
 		ExecutionId: c.e.ID, Repeat: c.id.repeat, Concurrent: c.isConcurrent(), Error: failure, ResultLost: resultLost,
 		Nested: c.nested,

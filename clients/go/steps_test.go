@@ -138,7 +138,7 @@ func TestADrainFinishesTheStepsInProgressAndThoseInsideThem(t *testing.T) {
 
 func TestAJobWithoutAJournalAllocatesNothingForIt(t *testing.T) {
 	empty := func(context.Context, *Execution, []byte) (encoded, error) { return encoded{}, nil }
-	function, e := registration{empty, true}.within(nil), &Execution{hasJournal: true}
+	function, e := registration{empty, true}.within(nil), &Execution{}
 	equal(t, testing.AllocsPerRun(100, func() { function(t.Context(), e, nil) }), 0)
 	equal(t, e.flow.Load(), nil)
 }

@@ -26,9 +26,8 @@ type stream struct {
 	address string
 	queued  chan *pb.WorkerMessage
 	cancel  context.CancelCauseFunc
-	// node and usesExchanges come from the Welcome message.
-	node          uint32
-	usesExchanges bool
+	// node comes from the Welcome message.
+	node uint32
 	// renewed means that the node has renewed the session, which shows that it can reach a quorum. closing means that
 	// nothing more may be sent.
 	renewed, closing bool
@@ -196,6 +195,9 @@ func (s *session) join(st *stream, call pb.WorkerService_ConnectClient) (joined 
 		case s.id != hello.Session || s.closed:
 		case response.GetSessionLost() != nil:
 			s.lose(response.GetSessionLost().Reason)
+		case welcome != nil && !welcome.UsesExchanges:
+			message := "the node at " + st.address + " is too old for this worker: upgrade the nodes first"
+			s.fatal = &Error{Code: codes.FailedPrecondition, Reason: "NODE_TOO_OLD", Message: message}
 		case welcome != nil:
 			if s.id == 0 {
 				s.Logger.Info("the worker has a session", "name", s.Name, "queues", s.Queues)
@@ -204,8 +206,7 @@ func (s *session) join(st *stream, call pb.WorkerService_ConnectClient) (joined 
 			s.ttl = time.Duration(welcome.SessionTtlMs) * time.Millisecond
 			s.heartbeatInterval = time.Duration(welcome.HeartbeatIntervalMs) * time.Millisecond
 			s.startedAfter = time.Duration(welcome.StartedAfterMs) * time.Millisecond
-			st.node, st.usesExchanges = welcome.Node, welcome.UsesExchanges
-			st.usesFragments, st.nextBytes = welcome.UsesFragments, firstFragmentBytes
+			st.node, st.nextBytes = welcome.Node, firstFragmentBytes
 			s.streams = append(s.streams, st)
 			slices.SortStableFunc(s.streams, func(a, b *stream) int { return cmp.Compare(a.node, b.node) })
 			s.addHeartbeat(st, uptime())

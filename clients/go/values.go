@@ -15,7 +15,7 @@ const (
 	maxPayloadBytes = 4 << 20
 	maxResultBytes  = 4 << 20
 	maxStepBytes    = 1 << 20
-	// The limit for dedup keys, for steps below cluster level 8, and for all results below level 5.
+	// The limit for signals and dedup keys.
 	maxSmallResultBytes = 64 << 10
 )
 

@@ -67,9 +67,6 @@ func WaitAny[T any](ctx context.Context, e *Execution, names []string, options .
 	if slices.ContainsFunc(names, isSleepSignal) {
 		return "", value, Permanent(invalid("name", "%s is reserved for sleeps; choose another name", sleepSignal))
 	}
-	if len(names) > 1 && !e.hasJournal {
-		return "", value, e.ensureFlow().tooOld("a wait for several signals")
-	}
 	entry, err := e.wait(ctx, names, options)
 	if err != nil {
 		return "", value, err
@@ -123,25 +120,16 @@ func (e *Execution) wait(ctx context.Context, signals []string, options []WaitOp
 
 // checkWait asks the cluster for a wait's outcome. It ends the run if the wait is not over.
 func (c *call) checkWait(ctx context.Context, request *pb.CheckWaitRequest) (*pb.JournalEntry, error) {
-	request.Repeat, request.Strict = c.id.repeat, nil
-	if c.e.hasJournal {
-		request.Strict = proto.Bool(c.e.strict)
-	}
+	request.Repeat, request.Strict = c.id.repeat, proto.Bool(c.e.strict)
 	response, err := pb.NewChildServiceClient(c.e.client).CheckWait(ctx, request)
 	switch {
 	case err != nil:
 		return nil, c.clusterError(err)
 	case response.Outcome == pb.WaitOutcome_WAIT_OUTCOME_SUSPEND:
 		return nil, c.end(ErrSuspended)
-	case response.Entry != nil:
-		c.locked(func() { c.journal.confirm(idOf(response.Entry)) })
-		return response.Entry, nil
-	case response.Outcome == pb.WaitOutcome_WAIT_OUTCOME_TIMED_OUT:
-		return &pb.JournalEntry{Outcome: entryTimedOut}, nil
 	}
-	return &pb.JournalEntry{
-		Outcome: entryDone, Children: response.Children, Signal: request.Signal, Value: response.Value, Encoding: response.Encoding,
-	}, nil
+	c.locked(func() { c.journal.confirm(idOf(response.Entry)) })
+	return response.Entry, nil
 }
 
 func waitTimeout(signals []string) error {

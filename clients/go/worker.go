@@ -58,8 +58,6 @@ func Handle[In, Out any](w *Worker, name string, function func(context.Context, 
 // HandleStrict is like [Handle], and is the better choice for a function with steps, spawns or waits. A run that skips
 // such a call of an earlier run fails with [ErrJournalMismatch], and [Execution.Wait] returns an error for a failed
 // child. With Handle, both only cause a warning. See also [EndEarly] and [Execution.Patched].
-//
-// The steps, spawns and waits of a strict handler need cluster level 5.
 func HandleStrict[In, Out any](w *Worker, name string, function func(context.Context, *Execution, In) (Out, error)) {
 	register(w, name, true, function)
 }
@@ -82,9 +80,6 @@ func register[In, Out any](w *Worker, name string, strict bool, function func(co
 		output, err := function(ctx, e, input)
 		if err != nil {
 			return encoded{}, err
-		}
-		if e.smallResult {
-			return encodeResult(output, maxSmallResultBytes)
 		}
 		return encodeResult(output, maxResultBytes)
 	}

@@ -49,12 +49,10 @@ def programs() -> dict[str, list[str]]:
 def start_cluster(worker: list[str], tmp_path: Path) -> StartCluster:
     @contextlib.asynccontextmanager
     async def connected(
-        nodes: int = 1, variables: dict[str, str] | None = None, earlier_nodes: int = 0, **timing: int
+        nodes: int = 1, variables: dict[str, str] | None = None, **timing: int
     ) -> AsyncIterator[WorkerCluster]:
         async with WorkerCluster(nodes, **timing) as cluster:
             cluster.cluster_id, cluster.gate = "ours", tmp_path / "gate"
-            for node in cluster.nodes[:earlier_nodes]:
-                node.uses_exchanges = False
             async with running(worker, cluster.addresses, **variables or {}) as cluster.program:
                 await cluster.until(lambda: len(cluster.connections) == nodes)
                 await cluster.until(cluster.has_initial_credit)

@@ -6,6 +6,7 @@ import pytest
 
 from raftsched.v1 import worker_pb2
 from tests.conformance.rules import rule
+from tests.conformance.running import running
 from tests.conformance.worker_cluster import SLOTS, StartCluster, WorkerCluster
 from tests.unit.client.scripted_cluster import Connection, Entry
 
@@ -94,19 +95,13 @@ async def test_heartbeats_ignore_the_interval(start_cluster: StartCluster) -> No
         await cluster.heartbeats(2)
 
 
-@rule("W44", "W46")
-async def test_each_stream_to_an_earlier_node_falls_back_to_bare_messages(start_cluster: StartCluster) -> None:
-    async with start_cluster(3, earlier_nodes=2, **NO_HEARTBEATS) as cluster:
-        first, home, current = cluster.nodes
-        assert [one.credit for one in cluster.connections] == [0, SLOTS - 1, 1]
-        entries = cluster.offer("tenant", count=20, tenant="acme")
-        await cluster.succeed_once(entries)
-        await cluster.failure_of(*cluster.offer("fail", b"plain"))
-        assert set(cluster.results().values()) == {b"acme"}
-        assert home.messages("ack") == cluster.all_messages("ack")
-        assert [node.streams for node in cluster.nodes] == [1, 1, 1]
-        assert (first.exchanges, home.exchanges) == ([], [])
-        assert current.exchanges
+@rule("W44")
+async def test_a_node_without_exchanges_is_refused_by_name(worker: list[str]) -> None:
+    async with WorkerCluster() as cluster:
+        cluster.nodes[0].uses_exchanges = False
+        async with running(worker, cluster.addresses) as program:
+            assert await program.exit_code() == 1
+            assert program.lines[-1].startswith("error NODE_TOO_OLD")
 
 
 @rule("W46")

@@ -3,21 +3,18 @@
 import asyncio
 import re
 from collections import Counter
-from collections.abc import AsyncIterator, Iterator
-from contextlib import closing, suppress
-from pathlib import Path
+from collections.abc import AsyncIterator
+from contextlib import suppress
 from urllib.request import urlopen
 
 import pytest
 
-from raftsched.client import Client, Execution, JobFailed
+from raftsched.client import Client, JobFailed
 from tests.cluster.harness import Cluster
 from tests.conformance.flows.batches import each_batch, run_on_node
 from tests.conformance.flows.directed import Flow, World
 from tests.conformance.flows.scripts import CANCEL, RESULTS, Action, ask, block, drain, spawn, step, wait
 from tests.conformance.rules import rule
-from tests.released.mixed import MixedCluster
-from tests.released.releases import RELEASES
 from tests.waiting import DEADLINE_S, eventually
 
 pytestmark = pytest.mark.cluster
@@ -32,17 +29,6 @@ PATCH = block("patch", step("new"), name="change", otherwise=[step("old")])
 async def world(node: str) -> AsyncIterator[World]:
     async with Client([node], timeout_s=DEADLINE_S) as client:
         yield World(client, node)
-
-
-@pytest.fixture
-def node_without_journals(tmp_path: Path) -> Iterator[str]:
-    """A node of the previous release whose level is pinned at 4."""
-    (release,) = (one for one in RELEASES if str(one) == "0.4.0")
-    with closing(MixedCluster(tmp_path / "cluster", nodes=1)) as cluster:
-        cluster.start_all(release.python)
-        cluster.wait_level(release.level)
-        cluster.replace(1, RELEASES[-1].python, "--upgrade-hold")
-        yield cluster.addresses[1]
 
 
 def calls_so_far(cluster: Cluster) -> Counter[str]:
@@ -101,29 +87,6 @@ async def test_a_chain_needs_calls_and_raft_entries_in_proportion_to_its_length(
     assert calls["ListChildren"] <= len(names)
     # A link takes about 11 entries. If each run repeated the earlier calls, those alone would take 36.
     assert entries < 30 * len(names)
-
-
-@pytest.mark.suite("sdks")
-@rule("J2")
-async def test_without_a_journal_only_the_calls_of_0_4_0_work(
-    interpreter: list[str], node_without_journals: str
-) -> None:
-    async def failure_of(flow: Flow) -> Execution | None:
-        execution = await flow.execution()
-        return execution if execution and execution.error else None
-
-    async with Client([node_without_journals], timeout_s=DEADLINE_S) as client:
-        world = World(client, node_without_journals)
-        async with world.worker(interpreter):
-            flow = await world.start(
-                "plain", block("parallel", step("a"), step("b")), spawn(""), PAY, GO, card=["declined"]
-            )
-            await flow.wake("go")
-            assert await flow.notes() == ["a", "b", "card", "go"], "the error was not recorded"
-            for handler, action in (("strict", step("a")), ("plain", PATCH), ("plain", wait("go", "stop"))):
-                flow = await world.start(handler, block("try", action, any=True, otherwise=[step("fallback")]))
-                assert "0.5.0" in (await eventually(lambda flow=flow: failure_of(flow), "a failure", every_s=0.1)).error
-                assert flow.asked == []
 
 
 @pytest.mark.suite("sdks")

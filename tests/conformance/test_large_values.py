@@ -34,15 +34,12 @@ async def test_the_largest_payload_and_result_need_one_lease(worker: list[str], 
                 await client.wait_result(too_large, DEADLINE_S)
 
 
-@rule("W49", "W50")
-async def test_an_arriving_lease_is_held_and_an_earlier_node_gets_no_large_result(start_cluster: StartCluster) -> None:
+@rule("W49")
+async def test_an_arriving_lease_is_held(start_cluster: StartCluster) -> None:
     async with start_cluster() as cluster:
         cluster.connections[0].send(fragment=worker_pb2.Fragment(data=b"a", remaining_bytes=1, token=777))
         await cluster.until(lambda: cluster.held_tokens == [777])
         assert len(cluster.all_messages("fragment_receipt")) == 1
-        large, small = *cluster.offer("zeros", b"65537"), *cluster.offer("zeros", b"65536")
-        assert (await cluster.failure_of(large)).permanent
-        await cluster.succeed_once([small])
 
 
 @rule("C25")

@@ -41,7 +41,6 @@ async def until_kept(cluster: WorkerCluster, text: str, *entries: Entry) -> None
 async def test_a_failure_keeps_both_ends_of_its_output(start_cluster: StartCluster) -> None:
     token = "the-token-of-this-worker"
     async with start_cluster(variables={"RAFTSCHED_TOKEN": token}) as cluster:
-        cluster.keeps_long_output = True
         long = await cluster.write(*LINES)
         note = await first_note(cluster, long, OUTPUT_KIND_FINAL)
         assert is_about(note.output_head, 16 * KIB)
@@ -52,17 +51,6 @@ async def test_a_failure_keeps_both_ends_of_its_output(start_cluster: StartClust
         short = await cluster.write("a ", token[:9], token[9:], " b ", *token, " in order")
         note = await first_note(cluster, short, OUTPUT_KIND_FINAL)
         assert (note.output_head + note.output, note.omitted_bytes) == ("a *** b *** in order", 0)
-
-
-@rule("W58", "W59")
-async def test_a_cluster_without_long_output_gets_only_the_end(start_cluster: StartCluster) -> None:
-    async with start_cluster() as cluster:
-        entry = await cluster.write(*LINES)
-        note = await first_note(cluster, entry)
-        assert note == worker_pb2.Note(token=entry.token, execution_id=entry.id, output=note.output)
-        notice, _, end = note.output.partition("\n")
-        assert (notice, WHOLE.endswith(end.encode())) == ("[earlier output truncated]", True)
-        assert 7 * KIB < len(note.output.encode()) <= 8 * KIB
 
 
 @rule("W57")
@@ -95,10 +83,8 @@ async def test_a_viewer_reads_a_running_and_an_ended_attempt_through_any_node(st
 
 @rule("W58", "W59")
 async def test_checkpoints_take_turns_and_end_with_a_final_note_or_a_discard(worker: list[str], tmp_path: Path) -> None:
-    async with WorkerCluster() as cluster, running(worker, cluster.addresses, SLOTS="7") as cluster.program:
+    async with WorkerCluster() as cluster, running(worker, cluster.addresses, SLOTS="6") as cluster.program:
         cluster.gate = tmp_path / "gate"
-        on_earlier_level = await cluster.write("old\n", waits=True)
-        cluster.keeps_long_output = True
         began_s = time.monotonic()
         failing = await cluster.write(*LINES, waits=True)
         kept = await cluster.write("kept\n", handler="write.keep", waits=True, then="return")
@@ -113,7 +99,6 @@ async def test_checkpoints_take_turns_and_end_with_a_final_note_or_a_discard(wor
         checkpoint = cluster.output_notes(failing, OUTPUT_KIND_CHECKPOINT)[0]
         assert is_about(checkpoint.output, 4 * KIB)
         assert (checkpoint.output_head, checkpoint.output.encode()) == ("", WHOLE[checkpoint.omitted_bytes :])
-        assert not cluster.output_notes(on_earlier_level)
 
         cluster.gate.touch()
         await cluster.until(
@@ -127,7 +112,6 @@ async def test_checkpoints_take_turns_and_end_with_a_final_note_or_a_discard(wor
 @rule("W59")
 async def test_a_stopped_handler_keeps_its_output_even_if_it_never_ends(start_cluster: StartCluster) -> None:
     async with start_cluster() as cluster:
-        cluster.keeps_long_output = True
         success = await cluster.write("fine\n", then="return")
         await cluster.succeed_once([success])
         replaced, cancelled = [await cluster.write("begun\n", waits=True, last="cleaned up\n") for _ in range(2)]
@@ -145,7 +129,6 @@ async def test_a_stopped_handler_keeps_its_output_even_if_it_never_ends(start_cl
 @rule("W34", "W59")
 async def test_a_handler_that_a_shutdown_stops_keeps_its_output(start_cluster: StartCluster) -> None:
     async with start_cluster(variables={"GRACE_MS": "1"}) as cluster:
-        cluster.keeps_long_output = True
         entry = await cluster.write("begun\n", waits=True)
         [polite] = await cluster.hold()
         cluster.program.process.terminate()

@@ -7,11 +7,12 @@ import time
 import pytest
 
 from raftsched.model.errors import Unauthenticated
+from raftsched.model.limits import RESULT_MAX_BYTES
 from raftsched.v1 import execution_pb2, worker_pb2
 from tests.conformance.rules import rule
 from tests.conformance.running import running
 from tests.conformance.worker_cluster import SLOTS, StartCluster, WorkerCluster
-from tests.unit.client.scripted_cluster import ScriptedCluster
+from tests.unit.client.scripted_cluster import LEASE_FEATURES, ScriptedCluster
 
 
 @rule("W1", "W10")
@@ -51,7 +52,7 @@ async def test_a_lone_empty_result_keeps_its_encoding(start_cluster: StartCluste
 async def test_each_kind_of_failure_is_reported_with_its_meaning(start_cluster: StartCluster) -> None:
     async with start_cluster() as cluster:
         entries = [cluster.offer("fail", how)[0] for how in (b"plain", b"permanent", b"later", b"snooze", b"crash")]
-        entries += [*cluster.offer("zeros", b"65537"), *cluster.offer("unknown")]
+        entries += [*cluster.offer("zeros", str(RESULT_MAX_BYTES + 1).encode()), *cluster.offer("unknown")]
         await cluster.until(lambda: len(cluster.failures()) == len(entries))
         failures = [cluster.failures()[entry.id] for entry in entries]
         assert [(one.permanent, one.snooze, one.retry_after_ms) for one in failures[:-1]] == [
@@ -76,7 +77,7 @@ async def test_large_batches_arrive_and_reports_stay_small(start_cluster: StartC
     # must be far apart.
     async with start_cluster(heartbeat_ms=7_500) as cluster:
         stream = cluster.connections[0]
-        stream.send(lease_batch=worker_pb2.LeaseBatch(token=5, wants_receipt=True))
+        stream.send(lease_batch=worker_pb2.LeaseBatch(token=5, wants_receipt=True, **LEASE_FEATURES))
         await cluster.until(lambda: [receipt.token for receipt in cluster.all_messages("receipt")] == [5])
         cluster.lease_only_at(None)
         entries = [*cluster.offer("describe", bytes(256 * 1024), 24), *cluster.offer("zeros", b"65536", 40)]
@@ -310,6 +311,28 @@ async def test_a_refused_worker_ends_with_the_error(worker: list[str]) -> None:
         async with running(worker, cluster.addresses) as program:
             assert await program.exit_code() == 1
             assert program.lines[-1].startswith("error INVALID_")
+
+
+@rule("J2")
+async def test_a_lease_of_a_cluster_that_is_too_old_is_released(start_cluster: StartCluster) -> None:
+    async with start_cluster() as cluster:
+        cluster.is_too_old = True
+        (entry,) = cluster.offer("echo")
+        await cluster.until(lambda: cluster.all_messages("release") and not cluster.home.unused_credit)
+        await cluster.heartbeats(2)
+        assert (entry.state, cluster.home.unused_credit, cluster.begins(entry)) == ("PENDING", 0, 0)
+        assert cluster.program.log().count("NODE_TOO_OLD") == 1
+
+
+@rule("J2")
+@pytest.mark.soak
+async def test_a_worker_resumes_after_the_upgrade(start_cluster: StartCluster) -> None:
+    async with start_cluster() as cluster:
+        cluster.is_too_old = True
+        (entry,) = cluster.offer("echo")
+        await cluster.until(lambda: cluster.all_messages("release"))
+        cluster.is_too_old = False
+        await cluster.until(lambda: entry.state == "SUCCEEDED")
 
 
 # The tests below take many seconds, or pass only on a machine that is not overloaded.

@@ -15,7 +15,7 @@ from raftsched.dispatch import worker_messages
 from raftsched.v1 import dedup_pb2_grpc, worker_pb2
 from tests.conformance.running import Program
 from tests.conformance.scripted_claims import ScriptedClaims
-from tests.unit.client.scripted_cluster import Connection, Entry, ScriptedCluster, ScriptedNode
+from tests.unit.client.scripted_cluster import LEASE_FEATURES, Connection, Entry, ScriptedCluster, ScriptedNode
 from tests.waiting import DEADLINE_S
 
 SLOTS = 4
@@ -151,7 +151,7 @@ class WorkerCluster(ScriptedCluster):
         """Whether a new worker has divided its credit by rule W46. Until then, credit moves as streams connect."""
         others = [one for one in self.connections if one is not self.home]
         total = sum(one.credit for one in self.connections)
-        return total == SLOTS and all(one.credit == int(one.uses_exchanges) for one in others)
+        return total == SLOTS and all(one.credit == 1 for one in others)
 
     def with_credit(self) -> Connection:
         """Returns the home, and stops all other nodes from leasing."""
@@ -161,7 +161,11 @@ class WorkerCluster(ScriptedCluster):
     async def round_trip(self, stream: Connection) -> None:
         """Returns once the worker has read everything sent on the stream, including the node's current interval."""
         before = len(stream.node.messages("receipt"))
-        stream.send(lease_batch=worker_pb2.LeaseBatch(token=5, wants_receipt=True, known_kinds=len(stream.kinds)))
+        stream.send(
+            lease_batch=worker_pb2.LeaseBatch(
+                token=5, wants_receipt=True, known_kinds=len(stream.kinds), **LEASE_FEATURES
+            )
+        )
         await self.until(lambda: len(stream.node.messages("receipt")) > before)
 
     def cancel(

@@ -13,7 +13,8 @@ from raftsched.cli.main import main
 from raftsched.cli.node.settings import VARIABLES
 from raftsched.cli.worker.shell_process import OUTPUT_TAIL_BYTES, CommandResult
 from raftsched.client import InvalidField, RetryPolicy, TlsFiles, Worker
-from raftsched.client.attempt.notes import MAX_OUTPUT_BYTES, Notes
+from raftsched.client.attempt.attempt_output import HANDLER_HEAD_BYTES, HANDLER_TAIL_BYTES
+from raftsched.client.attempt.notes import Notes
 from raftsched.client.messages.failure_reports import MAX_ERROR_BYTES, report_of
 from raftsched.client.worker.logs import console_handler
 from raftsched.common import masking
@@ -109,7 +110,7 @@ def test_the_tail_of_an_output_does_not_begin_inside_a_secret(secret: str) -> No
     """The last bytes that fit would hold the secret without its recognizable start."""
     output = (secret + "." * (OUTPUT_TAIL_BYTES - len(secret) + 4)).encode()
     notes = Notes()
-    notes.write(secret + "." * (MAX_OUTPUT_BYTES - len(secret) + 5))
+    notes.write("." * 2 * HANDLER_HEAD_BYTES + " " + secret + "." * (HANDLER_TAIL_BYTES - len(secret) + 5))
     note = notes.take_final(with_output=True)
     assert note is not None
     for text in (CommandResult(1, output, len(output)).describe(), note.output):

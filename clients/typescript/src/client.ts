@@ -182,7 +182,7 @@ export class Client extends Channels {
 
   /**
    * Creates a named schedule, or makes the stored one equal to it. Its job has the name "HANDLER@NAME", and the task's
-   * options except its timing, name and job key. A repeat without a difference changes nothing. Needs cluster level 7.
+   * options except its timing, name and job key. A repeat without a difference changes nothing.
    */
   async schedule<P>(
     task: Task<P>,

@@ -231,7 +231,7 @@ export class Execution {
     return this.#flow.waitForSignal(name, decode, options);
   }
 
-  /** Like `waitForSignal`, for whichever of up to 100 signals comes first. Needs cluster level 5. */
+  /** Like `waitForSignal`, for whichever of up to 100 signals comes first. */
   waitAny<N extends string, T>(
     names: readonly N[],
     decode: Decoder<T>,
@@ -243,7 +243,6 @@ export class Execution {
   /**
    * Sleeps for up to a year, without using a slot or an attempt. Like `wait`, it throws Suspended, and the handler
    * starts again from its first line when the time has passed. The time counts from the first run that came here.
-   * Needs cluster level 5.
    */
   sleep(durationMs: number): Promise<void> {
     return this.#flow.sleep({ durationMs });
@@ -279,7 +278,7 @@ export class Execution {
 
   /**
    * Chooses between the new and the old code of a flow. Resolves to false for an execution that had passed this point
-   * before the call was added, and to true for all others. Needs cluster level 5.
+   * before the call was added, and to true for all others.
    */
   patched(name: string): Promise<boolean> {
     return this.#flow.patched(name);

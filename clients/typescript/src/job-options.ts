@@ -1,6 +1,6 @@
 /** Converts plain options to a Job message, with its oneofs and durations. */
 
-import type { MessageInitShape } from "@bufbuild/protobuf";
+import { isMessage, type MessageInitShape } from "@bufbuild/protobuf";
 import { durationFromMs, timestampFromDate } from "@bufbuild/protobuf/wkt";
 import { checkedMs } from "./config.js";
 import { invalid } from "./errors.js";
@@ -43,14 +43,14 @@ export interface JobOptions extends Omit<JobInit, "handler" | "payload"> {
   maxDelayMs?: number;
   /**
    * Lets no attempt start twice, for work that is not idempotent. Such a run continues through an outage, and becomes a
-   * dead letter if its worker stays away for too long. A failed attempt is still retried. Needs cluster level 6.
+   * dead letter if its worker stays away for too long. A failed attempt is still retried.
    */
   atMostOnce?: boolean;
   /** How long such a run continues without contact with the cluster, from 1 s to 7 days. Default: 1 hour. */
   atMostOnceGraceMs?: number;
   /**
    * Starts the job in due order with the other such jobs of its queue, priority and tenant, instead of sharing slot
-   * time by handler. Needs cluster level 6.
+   * time by handler.
    */
   fifo?: boolean;
 }
@@ -86,7 +86,7 @@ export function jobOf(handler: string, options: JobOptions, needsSchedule: boole
   job.runTimeout = duration("runTimeoutMs", runTimeoutMs) ?? options.runTimeout;
   job.maxDelay = duration("maxDelayMs", maxDelayMs) ?? options.maxDelay;
   job.atMostOnceGrace = duration("atMostOnceGraceMs", atMostOnceGraceMs) ?? options.atMostOnceGrace;
-  if (maxAttempts !== undefined || backoffMs !== undefined) job.retry = retryOf(options);
+  job.retry = retryOf(options);
   checkMessage(JobSchema, job);
   return job;
 }
@@ -95,10 +95,13 @@ export function jobOf(handler: string, options: JobOptions, needsSchedule: boole
 export type RetryOptions = Pick<JobOptions, "retry" | "maxAttempts" | "backoffMs">;
 
 export function retryOf({ retry, maxAttempts, backoffMs }: RetryOptions): JobInit["retry"] {
+  // On the wire, 0 means "unset", so a node would use the default. A whole message has 0 in each field that is unset.
+  const given = isMessage(retry) ? undefined : retry;
+  if (maxAttempts === 0) throw invalid("maxAttempts", "must be at least 1, which means no retries");
+  if (given?.maxAttempts === 0) throw invalid("retry.maxAttempts", "must be at least 1, which means no retries");
+  if (given?.multiplier === 0) throw invalid("retry.multiplier", "must be at least 1, which means a constant delay");
   if (maxAttempts === undefined && backoffMs === undefined) return retry;
   if (retry) throw invalid("retry", "give either this, or maxAttempts and backoffMs");
-  // On the wire, 0 means "unset", so a node would use the default.
-  if (maxAttempts === 0) throw invalid("maxAttempts", "must be at least 1, which means no retries");
   return { maxAttempts, initialBackoff: duration("backoffMs", backoffMs) };
 }
 

@@ -9,7 +9,7 @@ export type SendOptions = Omit<JobOptions, "payload">;
 export interface HandlerOptions {
   /**
    * Fails a run that skips a call of the earlier runs, with JournalMismatch, and makes `wait` throw ChildFailed.
-   * Otherwise these mistakes only cause a warning. Steps, spawns and waits then need cluster level 5. Default: false.
+   * Otherwise these mistakes only cause a warning. Default: false.
    */
   strict?: boolean;
   /** Keeps the output of a successful attempt too; see `Execution.log`. Default: false. */

@@ -7,8 +7,8 @@ import { ResultEncoding as Encoding } from "./gen/raftsched/v1/execution_pb.js";
 export const MAX_PAYLOAD_BYTES = 4 << 20;
 export const MAX_RESULT_BYTES = 4 << 20;
 export const MAX_STEP_BYTES = 1 << 20;
-/** The limit for dedup keys, for steps below cluster level 8, and for all results below level 5. */
-export const MAX_SMALL_RESULT_BYTES = 64 << 10;
+/** The limit for signals and dedup keys. */
+const MAX_SMALL_RESULT_BYTES = 64 << 10;
 const UTF8 = new TextDecoder("utf-8", { ignoreBOM: true });
 const UTF8_WITHOUT_BOM = new TextDecoder();
 

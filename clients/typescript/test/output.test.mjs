@@ -13,7 +13,7 @@ import { OutputWriter } from "../dist/cjs/worker/output-writer.js";
 
 /** Returns the buffer of a new lease, whose id and serial number are equal. */
 function open(outputs, id) {
-  const received = { header: { keepsLongOutput: true }, kind: () => ({}) };
+  const received = { kind: () => ({}) };
   const states = { startedMs: [Date.now() - 3_600_000 + 1_000 * id], resultSize: () => 0 };
   const buffer = new OutputBuffer();
   buffer.reset(id);

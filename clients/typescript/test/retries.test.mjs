@@ -23,14 +23,12 @@ function failing(...errors) {
 const down = (times) => failing(...Array.from({ length: times }, (_, at) => new RangeError(`down ${at + 1}`)));
 
 /** Runs a handler with pauses that take time, and returns its result or the report of its failure. */
-async function report(code, { strict = true, journal = [], job, hasJournal = true, ...signals } = {}) {
+async function report(code, { strict = true, journal = [], job, ...signals } = {}) {
   const { signal = new AbortController().signal, draining = new AbortController().signal } = signals;
   const flow = new Flow({
     execution: { id: 1n, jobId: 1n, token: 1n, idempotencyKey: "1@0", job: { ...job }, signal, draining },
     cluster: testCluster(new Map(), journal, false),
     strict,
-    hasJournal,
-    allowsLargeSteps: true,
     hasEntries: journal.length > 0,
     log: assert.fail,
   });
@@ -93,12 +91,6 @@ test("a wrong sleep or policy is a permanent error that names its field", async 
       assert.match(error.message, message);
       return error instanceof PermanentError;
     });
-  }
-});
-
-test("sleeps and policies need a journal", async () => {
-  for (const code of [(x) => x.sleep(1), (x) => x.step("a", assert.fail, { maxAttempts: 2 })]) {
-    assert.match((await report(code, { strict: false, hasJournal: false })).error, /needs cluster level 5/);
   }
 });
 

@@ -43,6 +43,8 @@ test("unknown names and wrong types are refused at every depth", async () => {
     ["jitter", () => client.create("a", { jitter: 5 })],
     ["queue", () => client.create("a", { queue: 5 })],
     ["maxAttempts", () => client.create("a", { maxAttempts: 0 })],
+    ["retry.maxAttempts", () => client.create("a", { retry: { maxAttempts: 0 } })],
+    ["retry.multiplier", () => client.create("a", { retry: { multiplier: 0 } })],
     ["retry.attempts", () => client.create("a", { retry: { attempts: 1 } })],
     ["schedule.cron", () => client.create("a", { schedule: { cron: "* * * * *" } })],
     ["after", () => client.createWorkflow([{ name: "b", handler: "a", after: ["a"] }])],
@@ -256,7 +258,7 @@ test("a worker that a busy node leaves idle keeps its prefetch", (context) => {
 
 test("only a quiet home leaves a slot to each other stream", () => {
   const totals = (intervalMs, freeSlots) => {
-    const streams = [1, 2, 3].map(() => ({ intervalMs, usesExchanges: true, credit: { total: 0 } }));
+    const streams = [1, 2, 3].map(() => ({ intervalMs, credit: { total: 0 } }));
     const plan = planCredit(streams, streams[0], { freeSlots, wanted: 0, tolerated: 0 });
     return streams.map((stream) => plan.get(stream).total);
   };

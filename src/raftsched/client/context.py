@@ -23,6 +23,7 @@ from raftsched.client.errors import InvalidField, RaftschedError, ResultRemoved
 from raftsched.client.flows.run import Run, checking
 from raftsched.client.messages.fields import enum_value
 from raftsched.client.messages.lease_block import LeaseBlock
+from raftsched.client.messages.results import MAX_RESULT_BYTES
 from raftsched.client.outcomes import Suspended
 from raftsched.client.tracing import trace_headers
 from raftsched.client.types.policies import RetryPolicy
@@ -105,8 +106,8 @@ class Context:
 
     @property
     def max_result_bytes(self) -> int:
-        """The largest result that the handler may return: 4 MiB, or 64 KiB below cluster level 5."""
-        return self._block.max_result_bytes
+        """The largest result that the handler may return: 4 MiB."""
+        return MAX_RESULT_BYTES
 
     @property
     def _settings(self) -> worker_pb2.JobKind:
@@ -206,7 +207,7 @@ class Context:
         False under every later lease, such as that of a retry. A replayed dead letter is a new execution.
 
         The call waits while the cluster is unavailable, unless the handler was stopped. Raises LeaseOver if the lease
-        has ended, NodeTooOld below cluster level 5, and InvalidField for a key of more than 150 characters.
+        has ended, and InvalidField for a key of more than 150 characters.
         """
         calls = BlockingCalls(self._calls)
         return calls.wait(self._claim_start(calls, key))
@@ -443,7 +444,6 @@ class Context:
                     self.open_notes(),
                     execution_id=self.execution_id,
                     token=self.token,
-                    has_journal=self._block.batch.has_journals,
                     is_strict=self._block.is_strict(self._index),
                 ),
                 self._block,

@@ -46,6 +46,11 @@ class Entry:
     unlisted: int = 0
 
 
+LEASE_FEATURES: dict[str, Any] = dict.fromkeys(
+    ("has_journals", "allows_large_results", "allows_large_steps", "keeps_long_output", "allows_start_claims"), True
+)
+
+
 class Connection:
     """A worker's stream at one node."""
 
@@ -55,6 +60,8 @@ class Connection:
         self.queues: tuple[str, ...] = ()
         self.credit = 0
         self.sent = 0
+        # The fragments of an Ack that have arrived so far.
+        self.uploaded = b""
         self.uses_exchanges = False
         # The kinds of the previous batch, which the next one need not repeat. A test may truncate the list.
         self.kinds: list[worker_pb2.JobKind] = []
@@ -85,7 +92,7 @@ class ScriptedNode(worker_pb2_grpc.WorkerServiceServicer):
         self.received: list[tuple[str, Any]] = []
         # The kinds of the parts of every exchange that this node has received.
         self.exchanges: list[list[str]] = []
-        # If cleared, new streams do not use exchanges, as with a node of release 0.4.0.
+        # If cleared, new streams do not use exchanges, as with a node that is too old.
         self.uses_exchanges = True
         # The interval that the node's next messages ask for.
         self.interval_ms = 0
@@ -172,6 +179,13 @@ class ScriptedNode(worker_pb2_grpc.WorkerServiceServicer):
     async def _handle(self, connection: Connection, context: Any, parts: Iterable[Any]) -> None:
         for message in parts:
             kind = message.WhichOneof("message")
+            if kind == "fragment":
+                connection.uploaded += message.fragment.data
+                connection.send(fragment_receipt=worker_pb2.FragmentReceipt(next_bytes=256 * 1024))
+                if not message.fragment.remaining_bytes:
+                    whole, connection.uploaded = connection.uploaded, b""
+                    await self._handle(connection, context, [worker_pb2.WorkerMessage.FromString(whole)])
+                continue
             self.received.append((kind, getattr(message, kind)))
             if kind == "hello" and self.cluster.refuse_hello:
                 await context.abort(grpc.StatusCode.INVALID_ARGUMENT, self.cluster.refuse_hello)
@@ -210,8 +224,8 @@ class ScriptedCluster:
         # A Hello that names a different cluster id is rejected.
         self.cluster_id = ""
         self.renewing = True
-        # The value of `LeaseBatch.keeps_long_output`.
-        self.keeps_long_output = False
+        # If set, leases announce no features, as those of a cluster that is too old.
+        self.is_too_old = False
         # The tokens in the latest heartbeat; None before the first.
         self.held_tokens: list[int] | None = None
         self._ttl_ms = ttl_ms
@@ -272,7 +286,9 @@ class ScriptedCluster:
         """Leases these executions in one batch; returns the token."""
         token = next(self._tokens) if token is None else token
         kinds = connection.kinds if connection.uses_exchanges else []
-        batch = worker_pb2.LeaseBatch(token=token, known_kinds=len(kinds), keeps_long_output=self.keeps_long_output)
+        batch = worker_pb2.LeaseBatch(
+            token=token, known_kinds=len(kinds), **({} if self.is_too_old else LEASE_FEATURES)
+        )
         if connection.uses_exchanges and any(entry.kind.tenant for entry in entries):
             batch.tenants.extend(entry.kind.tenant for entry in entries)
         indexes = []
@@ -386,6 +402,7 @@ class ScriptedCluster:
             started_after_ms=self._started_after_ms,
             cluster_id=self.cluster_id,
             uses_exchanges=connection.uses_exchanges,
+            uses_fragments=hello.uses_fragments,
         )
         connection.send(welcome=welcome)
         if connection.node.leaving:

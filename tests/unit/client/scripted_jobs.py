@@ -29,7 +29,7 @@ class JobsNode(
 ):
     """A fake node. Each call first consumes one step of `script`, if any is left, and then responds normally."""
 
-    # Whether it has SendJobs, as nodes do from 0.5.0 on. `requests` shows each message as the equivalent unary request.
+    # Whether it has SendJobs, which a proxy may refuse. `requests` shows each message as the equivalent unary request.
     has_streams = False
 
     def __init__(self, address: str = "127.0.0.1:0") -> None:

@@ -5,7 +5,6 @@ from typing import Any
 import pytest
 
 from raftsched.client import Context, InvalidField, Progress
-from raftsched.client.attempt import notes
 from raftsched.client.attempt.notes import Notes
 from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.types import progress
@@ -20,21 +19,22 @@ def context_of(**batch: Any) -> Context:
 
 
 def test_the_size_limits_match_the_clusters() -> None:
-    assert notes.MAX_OUTPUT_BYTES == limits.OUTPUT_MAX_BYTES
     assert progress.MAX_VALUE_BYTES == limits.PROGRESS_MAX_BYTES
     assert progress.MAX_MESSAGE_LENGTH == limits.PROGRESS_MESSAGE_MAX_LENGTH
 
 
 @pytest.mark.suite("long")
 @pytest.mark.parametrize("line", ["plain", "日本語", "\udcff", "x" * 20_000], ids=["ascii", "wide", "broken", "long"])
-def test_long_output_keeps_its_end_under_a_truncation_notice(line: str) -> None:
+def test_long_output_keeps_both_ends(line: str) -> None:
     gathered = Notes()
     for number in range(2_000):
         gathered.write(f"{line} {number}\n")
     note = gathered.take_final(with_output=True)
     assert note is not None
-    assert 7_000 < len(note.output.encode()) <= limits.OUTPUT_MAX_BYTES
-    assert note.output.startswith("[earlier output truncated]\n")
+    kept = note.output_head + note.output
+    assert len(kept.encode()) <= 64 * 1024
+    assert kept.startswith(line[:100] if line.isprintable() else "")
+    assert bool(note.omitted_bytes) == (len(line) > 100)
     assert note.output.endswith(" 1999\n")
 
 

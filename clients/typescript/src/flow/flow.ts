@@ -1,6 +1,5 @@
 /** The spawns, waits, sleeps and patches of one run of a handler, and the checks at its end. */
 
-import { create } from "@bufbuild/protobuf";
 import { status } from "@grpc/grpc-js";
 import type { NewJob } from "../client.js";
 import { invalid } from "../errors.js";
@@ -8,7 +7,6 @@ import { FinalFailure, failureOf, PermanentError, Shutdown, Snooze, Suspended, W
 import {
   ChildService,
   type JournalEntry,
-  JournalEntrySchema,
   JournalOutcome,
   JournalEntryType as Type,
   WaitOutcome,
@@ -101,7 +99,6 @@ export class Flow {
   sleep(end: { durationMs: number } | { time: Date }): Promise<void> {
     return this.#wait(async () => {
       const timeoutMs = timeoutMsOf(end);
-      this.#run.requireJournal("a sleep");
       const identity = identityOf({ type: Type.WAIT, signals: [SLEEP_SIGNAL] });
       const repeat = this.#repeats.get(identity) ?? 0;
       await sleep(this.#run, SLEEP_SIGNAL, repeat, timeoutMs);
@@ -113,7 +110,6 @@ export class Flow {
   async patched(name: string): Promise<boolean> {
     checkName("patch", name);
     this.#run.admit(this.steps.mayBeInside);
-    this.#run.requireJournal("patched()");
     const applies = this.#patches.get(name) ?? this.#decidePatch(name);
     this.#patches.set(name, applies);
     return applies;
@@ -171,7 +167,7 @@ export class Flow {
   async #checkSnooze(snooze: Snooze, reopenedSteps: string[]): Promise<Error> {
     const { unhandled, settings } = this.#run;
     const call = unhandled.finalFailure(reopenedSteps);
-    if (!call || !settings.hasJournal || unhandled.hasCallSnoozed || settings.execution.draining.aborted) return snooze;
+    if (!call || unhandled.hasCallSnoozed || settings.execution.draining.aborted) return snooze;
     const text =
       `the handler may snooze forever, because it has gone past the failure of ${call}, which every later run gets ` +
       "again; repeat that call in a loop with a wait, or snooze inside a step";
@@ -206,7 +202,7 @@ export class Flow {
     const upload = { ...run.lease, key, upload: ++this.#uploads };
     for await (const page of pages) {
       if (run.ended) throw run.ended;
-      const concurrent = run.settings.hasJournal && overlap.concurrent;
+      const { concurrent } = overlap;
       const response = await run.call(ChildService.method.spawnChildren, { ...upload, ...page, concurrent });
       if (!response.spawn) continue;
       run.journal.onRecorded();
@@ -229,7 +225,6 @@ export class Flow {
   async #firstSignal<N extends string, T>(signals: N[], decode: Decoder<T>, options: WaitOptions) {
     checkType("decode", decode, "a function");
     checkOptions(options, { timeoutMs: "a number" });
-    if (signals.length > 1) this.#run.requireJournal("a wait for several signals");
     const event = `the signal "${signals.join('" or "')}" came`;
     const { signal, value, encoding } = await this.#outcomeOf({ signals }, options, event);
     return { name: signal as N, value: decodeStored(`signal ${signal}`, decode, value, encoding) };
@@ -263,14 +258,12 @@ export class Flow {
   async #check({ signals = [], ...spawns }: WaitTarget, repeat: number, timeout: ReturnType<typeof duration>) {
     const run = this.#run;
     const [signal, ...otherSignals] = signals;
-    const strict = run.settings.hasJournal ? run.settings.strict : undefined;
+    const { strict } = run.settings;
     const request = { ...run.lease, ...spawns, signal, otherSignals, repeat, timeout, strict };
-    const { outcome, entry, children, value, encoding } = await run.call(ChildService.method.checkWait, request);
+    const { outcome, entry } = await run.call(ChildService.method.checkWait, request);
     if (outcome === WaitOutcome.SUSPEND) throw run.end(new Suspended());
     run.journal.onRecorded(entry);
-    if (entry && run.settings.hasJournal) return entry;
-    const ending = outcome === WaitOutcome.TIMED_OUT ? JournalOutcome.TIMED_OUT : JournalOutcome.DONE;
-    return create(JournalEntrySchema, { outcome: ending, children, signal, value, encoding });
+    return entry as JournalEntry;
   }
 
   async #during<T>(kind: "spawn" | "wait", name: string, body: (overlap: Overlap) => Promise<T>): Promise<T> {

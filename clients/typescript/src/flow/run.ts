@@ -41,10 +41,8 @@ export interface RunSettings {
   };
   readonly cluster: Cluster;
   readonly strict: boolean;
-  /** Whether the cluster keeps a journal under this lease, and whether earlier runs have written to it. */
-  readonly hasJournal: boolean;
+  /** Whether earlier runs have written to the journal. */
   readonly hasEntries: boolean;
-  readonly allowsLargeSteps: boolean;
   /** Set in a handler's test, where a step's pause takes no time. */
   readonly skipsPauses?: boolean;
   log(text: string): void;
@@ -113,13 +111,6 @@ export class Run {
   admit(isInsideStep = false): void {
     if (this.ended) throw this.ended;
     if (this.closed && !isInsideStep) throw lateCall();
-    if (this.settings.strict) this.requireJournal("a strict handler");
-  }
-
-  requireJournal(feature: string): void {
-    if (this.settings.hasJournal) return;
-    const message = `${feature} needs cluster level 5: upgrade every node to 0.5.0 or newer`;
-    throw this.end(new RaftschedError(status.FAILED_PRECONDITION, "NODE_TOO_OLD", message));
   }
 
   read(): Promise<void> {

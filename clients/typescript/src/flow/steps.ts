@@ -7,7 +7,7 @@ import { failureOf, isError, KeyBusy, PermanentError, Shutdown, Snooze, unwrapSh
 import { type JournalEntry, JournalEntryType, JournalOutcome } from "../gen/raftsched/v1/child_pb.js";
 import { ResultEncoding } from "../gen/raftsched/v1/execution_pb.js";
 import type { RetryOptions } from "../job-options.js";
-import { type Decoder, decodeStored, encodeResult, json, MAX_SMALL_RESULT_BYTES, MAX_STEP_BYTES } from "../values.js";
+import { type Decoder, decodeStored, encodeResult, json, MAX_STEP_BYTES } from "../values.js";
 import { isSettled, SLEEP_SIGNAL } from "./journal.js";
 import { isWithin, within } from "./nesting.js";
 import type { Overlap } from "./overlaps.js";
@@ -121,9 +121,7 @@ export class Steps {
 
   #policyOf(options: RetryOptions): StepPolicy | undefined {
     try {
-      const policy = policyOf(options);
-      if (policy) this.run.requireJournal("a step's retry policy");
-      return policy;
+      return policyOf(options);
     } catch (error) {
       throw permanentIf(status.INVALID_ARGUMENT, error);
     }
@@ -256,12 +254,11 @@ export class Steps {
   async #succeed(step: Step, value: unknown): Promise<Uint8Array> {
     let result: Uint8Array;
     try {
-      const maxBytes = this.run.settings.allowsLargeSteps ? MAX_STEP_BYTES : MAX_SMALL_RESULT_BYTES;
-      result = encodeResult(isUint8Array(value) ? Buffer.from(value).toString("base64") : value, json(), maxBytes).data;
+      const stored = isUint8Array(value) ? Buffer.from(value).toString("base64") : value;
+      result = encodeResult(stored, json(), MAX_STEP_BYTES).data;
     } catch (error) {
       (error as Error).message += ` (in the step "${step.name}"; after a replay, its result is null)`;
-      if (this.run.settings.hasJournal) await this.#complete(step, { error: storeError(error), resultLost: true });
-      else await this.#complete(step, { result: Buffer.from("null") });
+      await this.#complete(step, { error: storeError(error), resultLost: true });
       throw this.run.end(error);
     }
     await this.#complete(step, { result });
@@ -294,10 +291,10 @@ export class Steps {
 
   async #fail(step: Step, original: unknown, isLastTry?: true): Promise<never> {
     const { name, repeat, errors, overlap, nested } = step;
-    const { strict, hasJournal, execution } = this.run.settings;
+    const { strict, execution } = this.run.settings;
     const isSnooze = unwrapShutdown(original) instanceof Snooze;
     this.run.unhandled.hasCallSnoozed ||= isSnooze;
-    if (!hasJournal || this.run.ended || execution.signal.aborted || isSnooze) throw original;
+    if (this.run.ended || execution.signal.aborted || isSnooze) throw original;
     const stored = storeError(original, { isLastTry });
     await this.#complete(step, { error: stored });
     this.#repeats.set(name, repeat + 1);
@@ -319,7 +316,7 @@ export class Steps {
 
   #requestOf({ name, repeat, overlap, nested }: Step, failure = {}) {
     const { id, job, idempotencyKey, token } = this.run.settings.execution;
-    const step = this.run.settings.hasJournal ? { executionId: id, repeat, nested, ...overlap, ...failure } : undefined;
+    const step = { executionId: id, repeat, nested, ...overlap, ...failure };
     return { namespace: job.namespace, key: `${idempotencyKey}/step/${name}`, token, step };
   }
 }

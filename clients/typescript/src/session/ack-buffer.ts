@@ -237,7 +237,7 @@ export class AckBuffer {
         this.#unconfirmed.set(++this.#sequence, { reports, bytes, stream, sentMs: nowMs() });
         const message = messageOf(this.#sequence, reports);
         const wholeBytes = queue === this.#resends ? MAX_WHOLE_REPEAT_BYTES : MAX_WHOLE_BYTES;
-        if (bytes > wholeBytes && stream.usesFragments && !reports[0]?.failure) stream.sendInFragments(message);
+        if (bytes > wholeBytes && !reports[0]?.failure) stream.sendInFragments(message);
         else stream.add(message);
       }
       hasAdded = true;

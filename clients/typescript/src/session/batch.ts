@@ -26,16 +26,7 @@ export class Batch {
   /** The fields that are not columns. */
   readonly header: Pick<
     LeaseBatch,
-    | "token"
-    | "knownKinds"
-    | "wantsReceipt"
-    | "upstreams"
-    | "progress"
-    | "hasJournals"
-    | "journalEntries"
-    | "allowsLargeResults"
-    | "allowsLargeSteps"
-    | "keepsLongOutput"
+    "token" | "knownKinds" | "wantsReceipt" | "upstreams" | "progress" | "journalEntries" | "allowsLargeSteps"
   >;
   readonly upstreams: ReadonlyMap<bigint, Upstreams>;
   readonly #hasAnyEntries: boolean;

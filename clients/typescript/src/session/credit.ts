@@ -23,7 +23,7 @@ export function planCredit(usable: readonly Stream[], home: Stream, demand: Dema
   let unassigned = usable.reduce((left, { credit }) => left - credit.total, free + tolerated);
   for (const stream of usable) {
     if (stream === home) continue;
-    const isEligible = stream.usesExchanges && !stream.isSuspect;
+    const isEligible = !stream.isSuspect;
     const keeps = isEligible && stream.credit.total === 1 && free + tolerated > 1;
     let gets = isEligible && !home.intervalMs && free > 1;
     // A short job soon returns its slot, which saves withdrawing one from the home.

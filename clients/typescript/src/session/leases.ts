@@ -131,6 +131,13 @@ export class Leases {
     this.post({ kind: "batch", connection, firstSerial, encoded: received.encoded, states: states.memory });
   }
 
+  /** Releases a batch that has just arrived, without offering it to the handlers. */
+  decline(received: Batch): void {
+    const released = Array.from({ length: received.size }, (_, index) => received.executionId(index));
+    const [{ token }, states] = [received.header, new LeaseStates(received.size)];
+    this.#batches.add({ token, states, receivedMs: nowMs(), received, waitMs: 0, held: 0, released });
+  }
+
   /** Handles a node's CancelExecution message, and returns whether the execution's handler has started. */
   onCancel({ token, executionId, question, reason, awaitsStop }: CancelExecution): boolean {
     const found = this.#byId.get(keyOf(executionId));

@@ -14,9 +14,6 @@ const CHECKPOINT_INTERVAL_MS = 10_000;
 /** A worker sends one checkpoint per spacing on average, and has at most one burst unconfirmed. */
 const CHECKPOINT_SPACING_MS = 2_000;
 const CHECKPOINT_BURST = 5;
-/** A cluster without `LeaseBatch.keeps_long_output` stores this much. */
-const SHORT_OUTPUT_BYTES = 8 << 10;
-const TRUNCATION_NOTICE = "[earlier output truncated]\n";
 const [MIN_CHUNK_BYTES, MAX_CHUNK_BYTES] = [1 << 10, 64 << 10];
 /** The outputs of ended attempts stay for this long, within the two bounds. */
 const ENDED_FOR_MS = 10_000;
@@ -55,12 +52,8 @@ class LeaseOutput {
     return this.#text;
   }
 
-  get #keepsLong(): boolean {
-    return this.lease.batch.received.header.keepsLongOutput;
-  }
-
   needsCheckpoint(now: number): boolean {
-    const isDue = now >= this.checkpointDueMs && this.#keepsLong && !this.lease.ended;
+    const isDue = now >= this.checkpointDueMs && !this.lease.ended;
     return isDue && (this.#buffer?.size ?? 0) > this.checkpointSize;
   }
 
@@ -84,12 +77,8 @@ class LeaseOutput {
     const { head, tail, size } = this.text;
     if (this.#isDiscarded || size === this.finalSize) return undefined;
     this.finalSize = size;
-    if (this.#keepsLong) {
-      const omittedBytes = BigInt(size - head.length - tail.length);
-      return { outputKind: OutputKind.FINAL, outputHead: decoded(head), omittedBytes, output: decoded(tail) };
-    }
-    const notice = size > SHORT_OUTPUT_BYTES ? TRUNCATION_NOTICE : "";
-    return { output: notice + decoded(lastOf(tail, SHORT_OUTPUT_BYTES - notice.length)) };
+    const omittedBytes = BigInt(size - head.length - tail.length);
+    return { outputKind: OutputKind.FINAL, outputHead: decoded(head), omittedBytes, output: decoded(tail) };
   }
 }
 

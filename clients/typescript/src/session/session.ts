@@ -9,6 +9,7 @@ import { RaftschedError } from "../errors.js";
 import type { Welcome } from "../gen/raftsched/v1/worker_pb.js";
 import { mask } from "../masking.js";
 import { MAX_PER_MESSAGE } from "./ack-buffer.js";
+import type { Batch } from "./batch.js";
 import { noticeSuspension, nowMs } from "./clock.js";
 import { type Demand, planCredit } from "./credit.js";
 import { Heartbeats } from "./heartbeats.js";
@@ -31,6 +32,8 @@ import { Watchdog } from "./watchdog.js";
  */
 const FLUSH_MS = 2;
 const WELCOME_TIMEOUT_MS = 5_000;
+/** After a lease from a cluster that is too old, the worker asks for no work for this long (rule J2). */
+const UPGRADE_WAIT_MS = 10_000;
 const REFUSALS = [status.INVALID_ARGUMENT, status.UNAUTHENTICATED, status.PERMISSION_DENIED];
 
 /**
@@ -57,6 +60,8 @@ export class Session {
   #validUntilMs = 0;
   /** When the latest renewed heartbeat was sent. Grace times count from then. */
   #renewedSentMs = 0;
+  /** Until when the worker asks for no work, or 0 if no lease has been too old. */
+  #awaitsUpgradeUntilMs = 0;
   readonly #heartbeats: Heartbeats = new Heartbeats(() => ({
     heldTokens: [...this.#leases.heldTokens, ...this.#streams.map(({ fragments }) => fragments.token).filter(Boolean)],
     draining: this.#drain.signal.aborted,
@@ -64,8 +69,8 @@ export class Session {
   }));
   /** Aborts when the worker begins to stop. */
   readonly #drain = new AbortController();
-  /** Set when stuck handlers end the worker. */
-  #stuckError?: RaftschedError;
+  /** Set when stuck handlers, or a node that is too old, end the worker. */
+  #fatal?: RaftschedError;
   /** The latest token that the handler thread was given to mask. */
   #token = "";
   /** The latest addresses that the handler thread was told to avoid, joined by commas. */
@@ -93,7 +98,7 @@ export class Session {
     let error: RaftschedError | undefined;
     try {
       await Promise.all([connections, this.#drainWhenAsked()]);
-      error = this.#stuckError;
+      error = this.#fatal;
     } catch (thrown) {
       if (!(thrown instanceof RaftschedError)) throw thrown;
       error = thrown;
@@ -103,9 +108,9 @@ export class Session {
       this.#lose("the worker has stopped");
       for (const stream of this.#open) stream.drop();
     }
-    if (this.#stuckError && this.#watchdog.loopIsStuck) {
+    if (this.#fatal && this.#watchdog.loopIsStuck) {
       // `run` cannot reject on a blocked loop, and `process.exit` would end only this thread.
-      this.#watchdog.warn(this.#stuckError.message);
+      this.#watchdog.warn(this.#fatal.message);
       process.kill(process.pid, "SIGKILL");
     }
     this.#post({ kind: "closed", error: error && { ...error, message: error.message } });
@@ -219,8 +224,7 @@ export class Session {
       servesOutput: true,
       ...abilities,
     };
-    stream.add({ case: "hello", value: hello });
-    stream.sendParts();
+    stream.sendHello({ case: "hello", value: hello });
     const error = await stream.ended;
     responded();
     this.#open.delete(stream);
@@ -234,13 +238,17 @@ export class Session {
     if (session !== (this.#welcome?.session ?? 0n) || this.#closed.signal.aborted) return false;
     if (response.case === "sessionLost") this.#lose(response.value.reason);
     if (response.case !== "welcome") return false;
+    if (!response.value.usesExchanges) {
+      const message = `the node at ${stream.address} is too old for this worker: upgrade the nodes first`;
+      this.#fatal ??= new RaftschedError(status.FAILED_PRECONDITION, "NODE_TOO_OLD", message);
+      this.#drain.abort();
+      return false;
+    }
     const { name, queues } = this.#settings;
     if (!session)
       this.#post({ kind: "log", level: "info", text: `the worker ${name} serves the queues: ${queues.join(", ")}` });
     this.#welcome = response.value;
     stream.node = response.value.node;
-    stream.usesExchanges = response.value.usesExchanges;
-    stream.usesFragments = response.value.usesFragments;
     this.#streams.push(stream);
     this.#streams.sort((one, other) => one.node - other.node);
     this.#heartbeats.add(stream);
@@ -253,7 +261,8 @@ export class Session {
     if (!this.#streams.includes(stream)) return;
     if (kind === "batch") {
       stream.useCredit(value.size);
-      this.#leases.onBatch(value, connection);
+      if (value.header.allowsLargeSteps) this.#leases.onBatch(value, connection);
+      else this.#awaitUpgrade(value);
       if (value.header.wantsReceipt) {
         stream.add({ case: "receipt", value: { token: value.header.token } });
         this.#flush();
@@ -274,6 +283,15 @@ export class Session {
     else if (kind === "drain") stream.closeSend();
     else if (kind === "sessionLost") this.#lose(value.reason);
     this.#changed();
+  }
+
+  /** Releases a lease that lacks features on which handlers rely, and asks for no work for a while. */
+  #awaitUpgrade(batch: Batch): void {
+    const text =
+      "NODE_TOO_OLD: this worker runs nothing until every node is upgraded and none has [upgrade] hold = true";
+    if (!this.#awaitsUpgradeUntilMs) this.#warn(text);
+    this.#awaitsUpgradeUntilMs = nowMs() + UPGRADE_WAIT_MS;
+    this.#leases.decline(batch);
   }
 
   /**
@@ -351,7 +369,8 @@ export class Session {
   }
 
   #demand(home: Stream): Demand {
-    if (!this.#valid || this.#drain.signal.aborted || this.#watchdog.loopIsBlocked || this.#leases.ackBuffer.isFull)
+    const takesNoWork = this.#drain.signal.aborted || nowMs() < this.#awaitsUpgradeUntilMs;
+    if (!this.#valid || takesNoWork || this.#watchdog.loopIsBlocked || this.#leases.ackBuffer.isFull)
       return { freeSlots: 0, wanted: 0, tolerated: 0 };
     const { ackBuffer, freeSlots, longRunning, running } = this.#leases;
     const slots = Math.max(0, this.#settings.concurrency - longRunning);
@@ -365,8 +384,8 @@ export class Session {
     this.#publishValidity();
     this.#leases.collect();
     this.#leases.outputs.expire();
-    this.#stuckError ??= this.#watchdog.tick([...this.#leases.running.values()]);
-    if (this.#stuckError) this.#drain.abort();
+    this.#fatal ??= this.#watchdog.tick([...this.#leases.running.values()]);
+    if (this.#fatal) this.#drain.abort();
     const token = this.#dialer.token();
     if (token !== this.#token) this.#post({ kind: "token", token });
     this.#token = token;

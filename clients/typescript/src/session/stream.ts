@@ -49,10 +49,8 @@ export class Stream {
   renewed = false;
   /** Whether the node has asked for a retry since its last renewal, so that it may have lost its quorum. */
   isSuspect = false;
-  /** These three come from the Welcome. */
+  /** This comes from the Welcome. */
   node = 0;
-  usesExchanges = false;
-  usesFragments = false;
   readonly fragments = new Fragments();
   /** The node's latest exchange interval. It is multiplied by `#jitter`, and counts from `#lastExchangeMs`. */
   intervalMs = 0;
@@ -150,14 +148,14 @@ export class Stream {
 
   /** Whether the node has to be notified of this credit. */
   changesCredit({ total, slots }: Credit): boolean {
-    return total !== this.credit.total || (this.usesExchanges && slots > this.credit.slots);
+    return total !== this.credit.total || slots > this.credit.slots;
   }
 
   /** Sends the credit if it has changed, along with the worker's number of slots (rule W51). */
   addCredit(credit: Credit, slots: number): void {
     if (!this.changesCredit(credit)) return;
     const withdraw = credit.total < this.credit.total;
-    const prefetch = this.usesExchanges ? credit.total - credit.slots : 0;
+    const prefetch = credit.total - credit.slots;
     this.add({ case: "credit", value: { total: BigInt(this.#received + credit.total), withdraw, prefetch, slots } });
     this.credit = credit;
   }
@@ -169,12 +167,17 @@ export class Stream {
     this.credit = { total: Math.max(0, this.credit.total - count), slots: Math.max(0, this.credit.slots - count) };
   }
 
-  /** Sends the added messages as one exchange, or one by one to a node that has no exchanges (rule W44). */
+  /** Sends the first message, which is the only one outside an exchange besides fragments and their receipts. */
+  sendHello(hello: Outgoing & { case: "hello" }): void {
+    this.#call.write(serialize(hello));
+  }
+
+  /** Sends the added messages as one exchange (rule W44). */
   sendParts(): void {
     while (this.hasParts) {
       const parts = this.#parts.splice(0, MAX_PARTS);
       if (this.#closing) continue;
-      for (const message of this.usesExchanges ? [exchangeOf(parts)] : parts) this.#call.write(message);
+      this.#call.write(exchangeOf(parts));
       this.#lastExchangeMs = nowMs();
       this.#jitter = 0.9 + 0.2 * Math.random();
     }

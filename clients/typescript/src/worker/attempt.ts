@@ -31,9 +31,6 @@ export class Attempt implements AttemptState {
   readonly execution: Execution;
   readonly serial: number;
   readonly states: LeaseStates;
-  readonly allowsLargeResult: boolean;
-  readonly #hasJournal: boolean;
-  readonly #allowsLargeSteps: boolean;
   /** Whether earlier runs have written to the journal. */
   readonly hasEntries: boolean;
   progress?: ProgressReport;
@@ -55,9 +52,6 @@ export class Attempt implements AttemptState {
   ) {
     this.serial = firstSerial + index;
     this.states = states;
-    this.allowsLargeResult = batch.header.allowsLargeResults;
-    this.#allowsLargeSteps = batch.header.allowsLargeSteps;
-    this.#hasJournal = batch.header.hasJournals;
     this.hasEntries = batch.hasJournalEntries(index);
     this.execution = new Execution(batch, index, owner.backend, this);
   }
@@ -84,8 +78,6 @@ export class Attempt implements AttemptState {
       execution: this.execution,
       cluster: backend,
       strict: !!handlers.byName.get(this.execution.job.handler)?.strict,
-      hasJournal: this.#hasJournal,
-      allowsLargeSteps: this.#allowsLargeSteps,
       hasEntries: this.hasEntries,
       log: (text) => handlers.log("warn", text),
       onRetry: (text, { errorClass, error }) => {

@@ -3,15 +3,7 @@
 import type { Execution } from "../execution.js";
 import { failureOf, PermanentError, Snooze, unwrapFinal } from "../failures.js";
 import { mask } from "../masking.js";
-import {
-  type Decoder,
-  decodePayload,
-  type Encoded,
-  encodeResult,
-  isCopying,
-  MAX_RESULT_BYTES,
-  MAX_SMALL_RESULT_BYTES,
-} from "../values.js";
+import { type Decoder, decodePayload, type Encoded, encodeResult, isCopying, MAX_RESULT_BYTES } from "../values.js";
 import { FailureLog } from "./failure-log.js";
 
 const UNKNOWN_HANDLER_DELAY_MS = 5_000;
@@ -58,9 +50,8 @@ export class Handlers {
     return handler.run(value, execution);
   }
 
-  encodeResult(value: unknown, execution: Execution, mayBeLarge = true): Encoded {
-    const maxBytes = mayBeLarge ? MAX_RESULT_BYTES : MAX_SMALL_RESULT_BYTES;
-    return encodeResult(value, this.byName.get(execution.job.handler)?.result, maxBytes);
+  encodeResult(value: unknown, execution: Execution): Encoded {
+    return encodeResult(value, this.byName.get(execution.job.handler)?.result, MAX_RESULT_BYTES);
   }
 
   /** Logs a failed attempt, and starts the error hooks. */

@@ -187,7 +187,7 @@ export class Runner {
   #onReturn(attempt: Attempt, value: unknown): void {
     let result: Encoded;
     try {
-      result = this.handlers.encodeResult(value, attempt.execution, attempt.allowsLargeResult);
+      result = this.handlers.encodeResult(value, attempt.execution);
     } catch (error) {
       this.#onThrow(attempt, error);
       return;

@@ -132,8 +132,6 @@ function runOf(
     execution,
     cluster: backend,
     strict: options.strict ?? !!handlers?.byName.get(handler)?.strict,
-    hasJournal: true,
-    allowsLargeSteps: true,
     skipsPauses: true,
     hasEntries: !!options.journal?.length,
     log: (text) => (handlers ? handlers.log("warn", text) : process.emitWarning(text)),

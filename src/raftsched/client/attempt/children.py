@@ -5,7 +5,6 @@ from contextlib import aclosing
 from typing import Any, Generic, TypeVar
 
 from raftsched.client.attempt.dedup import BlockingCalls, Calls
-from raftsched.client.attempt.notes import Notes
 from raftsched.client.errors import ChildFailed, NoResult, permanent
 from raftsched.client.flows.journal import CANCEL, Identity
 from raftsched.client.flows.run import Run, refuse_in_step
@@ -25,29 +24,16 @@ _decode_untyped = decoder_of(object)
 class Children(Generic[R_co]):
     """The children of one spawn. `len` gives their number. An async handler uses the methods with the prefix `a`."""
 
-    def __init__(
-        self,
-        calls: Calls,
-        notes: Notes,
-        *,
-        execution_id: int,
-        token: int,
-        spawn: int,
-        count: int,
-        _run: Run | None = None,
-        _key: str = "",
-        _results: Sequence[child_pb2.Child] = (),
-    ) -> None:
-        # The parameters without an underscore are those of release 0.4.0, and suffice for a lease without a journal.
-        self._run = _run or Run(calls, notes, execution_id=execution_id, token=token)
-        self._calls = calls
-        self._blocking = BlockingCalls(calls)
-        self._execution_id = execution_id
+    def __init__(self, run: Run, *, spawn: int, count: int, key: str, results: Sequence[child_pb2.Child]) -> None:
+        self._run = run
+        self._calls = run.calls
+        self._blocking = BlockingCalls(run.calls)
+        self._execution_id: int = run.lease["execution_id"]
         self._spawn = spawn
         self._count = count
-        self._cancel_call = Identity(CANCEL, _key)
+        self._cancel_call = Identity(CANCEL, key)
         # All the children, if the journal has them. They have then succeeded.
-        self._succeeded = _results if len(_results) == count else None
+        self._succeeded = results if len(results) == count else None
 
     def __len__(self) -> int:
         return self._count

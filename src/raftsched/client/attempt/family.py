@@ -70,13 +70,13 @@ class Family:
         await run.admit(calls)
         with run.operation("spawn", key) as operation:
             if (entry := await run.look_up(calls, call := Identity(SPAWN, probe.key))) is None:
-                probe.concurrent = operation.is_concurrent and run.has_journal
+                probe.concurrent = operation.is_concurrent
                 response: child_pb2.SpawnChildrenResponse = await run.ask(calls, probe)
                 if not response.spawn:
                     offset = 0
                     async for page, is_last in self._pages(jobs):
                         request = page_of(offset=offset, last=is_last)
-                        request.concurrent = operation.is_concurrent and run.has_journal
+                        request.concurrent = operation.is_concurrent
                         request.jobs.extend(page.jobs)
                         with counted_from(offset):
                             response = await run.ask(calls, request)
@@ -85,14 +85,7 @@ class Family:
                 entry = JournalEntry(spawn=response.spawn)
                 entry.children.total = response.count
             children: Children[Any] = Children(
-                run.calls,
-                run.notes,
-                **run.lease,
-                spawn=entry.spawn,
-                count=entry.children.total,
-                _run=run,
-                _key=probe.key,
-                _results=entry.results,
+                run, spawn=entry.spawn, count=entry.children.total, key=probe.key, results=entry.results
             )
             with run.lock:
                 self._spawns[entry.spawn] = children
@@ -131,8 +124,7 @@ class Family:
     ) -> tuple[str, Any]:
         if not signals or not all(isinstance(name, str) and name for name in signals):
             raise permanent(InvalidField("give one or more names, each as an argument of its own", field="signals"))
-        if len(signals := tuple(dict.fromkeys(signals))) > 1:
-            self.run.require_journal("A wait for several signals")
+        signals = tuple(dict.fromkeys(signals))
         entry = await self._wait(calls, limit, False, signals)
         return entry.signal or signals[0], _signal_value(entry)
 
@@ -142,7 +134,6 @@ class Family:
         with checking():
             length = sleeps.length_of(duration)
         await run.admit(calls)
-        run.require_journal("A sleep")
         with run.operation("wait"):
             call = first._replace(repeat=self._waits[first])
             if await run.look_up(calls, call) is None:
@@ -160,7 +151,6 @@ class Family:
         run, call = self.run, Identity(PATCH, name)
         check_name(name)
         await run.admit(calls)
-        run.require_journal("A patch")
         if name in self._patches:
             return self._patches[name]
         is_concurrent = run.has_operations
@@ -212,8 +202,7 @@ class Family:
                 set_duration(request.timeout, 0 if _is_negative(limit) else limit, "timeout")
         if not signals:
             request.after_spawn, request.through_spawn = self._after_spawn, self._through_spawn
-        if self.run.has_journal:
-            request.strict = self.run.is_strict
+        request.strict = self.run.is_strict
         return request
 
     async def _check_wait(
@@ -224,13 +213,7 @@ class Family:
             self.run.recorded(Identity.of(response.entry))
         if response.outcome == child_pb2.WAIT_OUTCOME_SUSPEND:
             self.run.suspend(f"waits for {_named(signals) or 'its children'}")
-        # Without a journal, the entry is empty.
-        entry = response.entry
-        entry.value, entry.encoding = response.value, response.encoding
-        entry.children.CopyFrom(response.children)
-        if response.outcome == child_pb2.WAIT_OUTCOME_TIMED_OUT:
-            entry.outcome = child_pb2.JOURNAL_OUTCOME_TIMED_OUT
-        return entry
+        return response.entry
 
     async def _first_failure(self, calls: Calls, wait: JournalEntry) -> ChildFailed:
         for spawn in wait.failed_spawns:

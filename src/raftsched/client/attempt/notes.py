@@ -6,10 +6,8 @@ from raftsched.client.attempt.attempt_output import AttemptOutput, KeptOutput
 from raftsched.v1 import worker_pb2
 
 # See Note in worker.proto.
-MAX_OUTPUT_BYTES = 8 * 1024
 CHECKPOINT_BYTES = 4 * 1024
 PROGRESS_EVERY_S = 1.0
-_TRUNCATION_NOTICE = "[earlier output truncated]\n"
 
 
 class Notes:
@@ -89,14 +87,11 @@ class Notes:
             output=last.decode(), omitted_bytes=kept.size - len(last), output_kind=worker_pb2.OUTPUT_KIND_CHECKPOINT
         )
 
-    def take_final(
-        self, *, with_output: bool, is_long: bool = False, is_congested: bool = False
-    ) -> worker_pb2.Note | None:
+    def take_final(self, *, with_output: bool, is_congested: bool = False) -> worker_pb2.Note | None:
         """Returns the attempt's last note, or None if there is nothing to send.
 
         The note repeats the latest progress even if that was taken before, because the earlier note may arrive after
-        the attempt has ended and be ignored. `is_long` is `LeaseBatch.keeps_long_output`. With `is_congested`, a
-        command keeps only as much output as a handler.
+        the attempt has ended and be ignored. With `is_congested`, a command keeps only as much output as a handler.
         """
         note = self.take_progress()
         if self.warning:
@@ -108,25 +103,13 @@ class Notes:
                 note.output_kind = worker_pb2.OUTPUT_KIND_DISCARD
         elif self.output is not None and (kept := self.output.kept()).size != self._final_bytes:
             self._final_bytes, note = kept.size, note or worker_pb2.Note()
-            if is_long:
-                _set_long_output(note, kept.shortened() if is_congested else kept)
-            else:
-                note.output = _truncated(kept)
+            _set_output(note, kept.shortened() if is_congested else kept)
         return note
 
 
-def _set_long_output(note: worker_pb2.Note, kept: KeptOutput) -> None:
+def _set_output(note: worker_pb2.Note, kept: KeptOutput) -> None:
     note.output_kind = worker_pb2.OUTPUT_KIND_FINAL
     if kept.omitted_bytes:
         note.output_head, note.omitted_bytes, note.output = kept.head.decode(), kept.omitted_bytes, kept.tail.decode()
     else:
         note.output = (kept.head + kept.tail).decode()
-
-
-def _truncated(kept: KeptOutput) -> str:
-    """Returns the output if it fits MAX_OUTPUT_BYTES, or else a truncation notice and its last whole lines."""
-    if kept.size <= MAX_OUTPUT_BYTES:
-        return kept.last(MAX_OUTPUT_BYTES).decode()
-    end = kept.last(MAX_OUTPUT_BYTES - len(_TRUNCATION_NOTICE)).decode()
-    # Drop the partial first line, unless it is longer than an eighth of the text, which would lose too much.
-    return _TRUNCATION_NOTICE + end[end.find("\n", 0, len(end) // 8) + 1 :]

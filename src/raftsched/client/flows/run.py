@@ -24,7 +24,6 @@ from raftsched.client.errors import (
     DisksNearlyFull,
     InvalidField,
     JournalMismatch,
-    NodeTooOld,
     PermissionDenied,
     RaftschedError,
     is_refusal,
@@ -104,20 +103,10 @@ class Run:
     would abandon the other operation halfway. For the same reason, no step begins while another `is_pausing`.
     """
 
-    def __init__(
-        self,
-        calls: Calls,
-        notes: Notes,
-        *,
-        execution_id: int,
-        token: int,
-        has_journal: bool = False,
-        is_strict: bool = False,
-    ) -> None:
+    def __init__(self, calls: Calls, notes: Notes, *, execution_id: int, token: int, is_strict: bool = False) -> None:
         self.calls = calls
         self.notes = notes
         self.lease: dict[str, Any] = {"execution_id": execution_id, "token": token}
-        self.has_journal = has_journal
         self.is_strict = is_strict
         self.failures = Failures(is_strict=self.is_strict)
         # Whether the handler has declared that it ends early.
@@ -167,12 +156,6 @@ class Run:
         self.notes.set_wait(wait)
         self.end(Suspended(wait))
 
-    def require_journal(self, feature: str) -> None:
-        if not self.has_journal:
-            self.end(
-                NodeTooOld(f"{feature} needs raftsched 0.5.0 or later on all nodes.", metadata={"release": "0.5.0"})
-            )
-
     async def admit(self, calls: Calls) -> None:
         """Begins any call of the handler. Raises if the run has ended."""
         if isinstance(calls, BlockingCalls):
@@ -183,8 +166,6 @@ class Run:
         if self.is_closed and not in_step.get():
             # The call would make the cluster take the run's failures for handled.
             raise PermanentError("the handler has ended, so the tasks that it has left running can make no more calls")
-        if self.is_strict:
-            self.require_journal("A strict handler")
 
     def refuse_if_ended(self) -> None:
         if self._refusal is not None:
@@ -309,7 +290,7 @@ class Run:
 
     def progressed(self) -> None:
         """Follows the cluster, which resets the attempts at a new spawn, wait or cancel, and at a step's success."""
-        if self.has_journal and not self._has_warned and not self.notes.has_reset_attempts:
+        if not self._has_warned and not self.notes.has_reset_attempts:
             self.notes.reset_attempts()
 
     async def ask(self, calls: Calls, request: Message) -> Any:
@@ -336,7 +317,7 @@ class Run:
 
     async def conclude(self, calls: Calls, error: BaseException | None, *, is_draining: bool) -> BaseException | None:
         """Takes what the handler has raised, or None after a return, and returns what to report. Safe to repeat."""
-        if self.ending is None and self.has_journal and not self._has_concluded:
+        if self.ending is None and not self._has_concluded:
             self._has_concluded = True
             await self.close(calls, error)
             if error is not None:
@@ -362,7 +343,7 @@ class Run:
             newest = self.journal.newest_steps.values()
             incomplete = {entry.name for entry in newest if entry.handled and is_partial(entry.error)}
             if self.failures.is_for_lost_attribute(error, incomplete):
-                # In release 0.4.0 the handler got original errors in every run, so this must cost it no attempt.
+                # The handler would have worked with the original error, so this must cost it no attempt.
                 text = f"Failed steps run again, because a remembered error is incomplete: {error}"
                 steps, spawns, self.ending = incomplete, set(), Snooze(_LOST_ATTRIBUTE_SNOOZE_S, text)
                 await self._warn(calls, text)
@@ -422,8 +403,7 @@ class Run:
         if not self._has_warned:
             self._has_warned = True
             logger.warning("%s", text)
-            if self.has_journal:
-                await self._amend(calls, warning=text)
+            await self._amend(calls, warning=text)
 
     async def _amend(self, calls: Calls, **fields: Any) -> None:
         """A failure is only logged, because it must not replace the handler's own outcome."""

@@ -34,7 +34,7 @@ from raftsched.client.flows.values import StepCodec
 from raftsched.client.messages.failure_reports import PlainFailure, report_of
 from raftsched.client.messages.fields import build
 from raftsched.client.messages.lease_block import LeaseBlock
-from raftsched.client.messages.results import reject_unevaluated
+from raftsched.client.messages.results import MAX_STEP_RESULT_BYTES, reject_unevaluated
 from raftsched.client.outcomes import Snooze, Suspended
 from raftsched.v1 import child_pb2, dedup_pb2
 
@@ -75,10 +75,8 @@ class Steps:
     async def call(self, calls: Calls, name: str, function: "partial[Any]", policy: StepPolicy | None = None) -> Any:
         check_name(name)
         with checking():
-            codec = StepCodec(function.func, is_strict=self.run.is_strict, max_bytes=self.block.max_step_bytes)
+            codec = StepCodec(function.func, is_strict=self.run.is_strict, max_bytes=MAX_STEP_RESULT_BYTES)
         await self.run.admit(calls)
-        if policy is not None:
-            self.run.require_journal("A step's retry policy")
         with self.run.operation("step", name) as operation:
             await self.run.wait_for_pauses(calls)
             if operation.is_nested and self.run.is_strict:
@@ -142,7 +140,7 @@ class _Step:
 
     def _unless_cancelled(self, stored: bytes) -> bytes:
         if self._cancellation is not None:
-            if self._steps.stopped() is None and self._run.has_journal and not self._is_nested:
+            if self._steps.stopped() is None and not self._is_nested:
                 # This run would take the branch of a timeout, and all later runs that of the success.
                 self._run.snooze(0, f"{self._identity} was cancelled just after it had succeeded")
             raise self._cancellation
@@ -181,7 +179,7 @@ class _Step:
             run.end(KeyBusy(request.key))
         run.recorded(self._identity)
         if claim.completed and run.journal.find(self._identity) is None:
-            # The cluster has adopted a step from before level 5.
+            # The cluster has adopted a step that an earlier release stored without a journal.
             run.progressed()
         return claim
 
@@ -311,7 +309,7 @@ class _Step:
         if isinstance(error, Snooze):
             run.failures.has_step_snoozed = True
             return
-        if run.has_journal and not self._is_over:
+        if not self._is_over:
             self._operation.has_failed = True
             stored = stored_error(error, is_last_try=run.failures.is_exhausted(error, self._identity))
             await self._ask(self._completion(b"", error=stored))
@@ -337,16 +335,14 @@ class _Step:
     def _fields(self, **outcome: Any) -> dict[str, Any]:
         """Returns the fields that a claim and a completion share."""
         key = f"{self._steps.idempotency_key}/step/{self._identity.name}"
-        fields: dict[str, Any] = {"namespace": self._steps.namespace, "key": key}
-        if self._run.has_journal:
-            fields["step"] = child_pb2.StepCall(
-                execution_id=self._run.lease["execution_id"],
-                repeat=self._identity.repeat,
-                concurrent=self._operation.is_concurrent,
-                nested=self._operation.is_nested,
-                **outcome,
-            )
-        return fields
+        step = child_pb2.StepCall(
+            execution_id=self._run.lease["execution_id"],
+            repeat=self._identity.repeat,
+            concurrent=self._operation.is_concurrent,
+            nested=self._operation.is_nested,
+            **outcome,
+        )
+        return {"namespace": self._steps.namespace, "key": key, "step": step}
 
     async def _ask(self, request: Message) -> Any:
         """Sends a claim or a completion. Any error ends the run, lest the handler take it for the step's (J4)."""

@@ -99,7 +99,7 @@ class StepCodec:
         """Raises PlainFailure for a value that cannot be stored."""
         if self._is_strict and not self._is_typed:
             return self._with_shape(value) or self._by_annotation(value)
-        # In release 0.4.0 an untyped value came back as plain JSON, and a handler that is not strict may rely on that.
+        # A handler that is not strict gets an untyped value back as plain JSON, if it has that form.
         try:
             return self._by_annotation(value)
         except PlainFailure:

@@ -5,7 +5,6 @@ from functools import cached_property
 
 from raftsched.client.attempt.dedup import Calls
 from raftsched.client.attempt.draining import Draining
-from raftsched.client.messages.results import MAX_RESULT_BYTES, MAX_SMALL_RESULT_BYTES, MAX_STEP_RESULT_BYTES
 from raftsched.v1 import worker_pb2
 
 
@@ -34,7 +33,6 @@ class LeaseBlock:
         self.settings = settings or dict(enumerate(batch.kinds))
         self.settings_indexes = batch.kind_indexes[:]
         self.payloads = batch.payloads[:]
-        self.max_result_bytes = MAX_RESULT_BYTES if batch.allows_large_results else MAX_SMALL_RESULT_BYTES
         # The ids of the executions whose journals have entries.
         self.journaled = frozenset(batch.journal_entries)
         self._is_strict = is_strict
@@ -70,11 +68,6 @@ class LeaseBlock:
         if self.calls is None:
             raise RuntimeError("this execution belongs to no worker, so it cannot reach the cluster")
         return self.calls
-
-    @property
-    def max_step_bytes(self) -> int:
-        """The largest result that a step may have under this lease."""
-        return MAX_STEP_RESULT_BYTES if self.batch.allows_large_steps else MAX_SMALL_RESULT_BYTES
 
     def settings_of(self, index: int) -> worker_pb2.JobKind:
         return self.settings[self.settings_indexes[index] if self.settings_indexes else 0]
@@ -118,9 +111,6 @@ class LeaseBlock:
             traces=[trace] if (trace := self.trace(index)) else [],
             upstreams=[found for found in batch.upstreams if found.execution_id == self.ids[index]],
             progress={self.ids[index]: report} if (report := batch.progress.get(self.ids[index])) else {},
-            has_journals=batch.has_journals,
-            allows_large_results=batch.allows_large_results,
-            allows_large_steps=batch.allows_large_steps,
             journal_entries={self.ids[index]: count} if (count := batch.journal_entries.get(self.ids[index])) else {},
         )
 

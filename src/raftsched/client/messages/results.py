@@ -12,7 +12,7 @@ from raftsched.v1 import execution_pb2
 
 MAX_RESULT_BYTES = 4 * 1024 * 1024
 MAX_STEP_RESULT_BYTES = 1024 * 1024
-# The limit for signals and dedup keys, for steps below cluster level 8, and for all results below level 5.
+# The limit for signals and dedup keys.
 MAX_SMALL_RESULT_BYTES = 64 * 1024
 
 _BYTES = (bytes, bytearray, memoryview)

@@ -32,8 +32,8 @@ _BURST_OVER_S = 2.0
 # A busy node may leave a worker idle for many exchange intervals. If that ended the prefetch, the smaller leases would
 # make the node busier still. So beyond this interval, the two times above grow in proportion to it.
 _BUSY_INTERVAL_S = 0.25
-# How long `CreditPolicy.lower` lasts. Credit is lowered when executions wait for a free process, as they do below level
-# 6. It covers all handlers, so a longer time would starve those that need no process.
+# How long `CreditPolicy.lower` lasts. Credit is lowered when executions wait for a free process. It covers all
+# handlers, so a longer time would starve those that need no process.
 _LOWERED_S = 1.0
 # The most slots that a worker states.
 MAX_SLOTS = 1_000_000

@@ -57,7 +57,6 @@ class HandlerRegistry:
 
     Invariant: handlers are never removed, so `Link` detects a new handler by the registry's length alone.
 
-    A cluster at level 1 (the behaviour of release 0.1.0) leases executions regardless of which handlers a worker has.
     The worker snoozes any execution whose handler it lacks.
     """
 

@@ -145,8 +145,8 @@ class HeldLeaseBlock(LeaseBlock):
             self.ack_buffer.add_note(note, precedes_failure=precedes_failure)
 
     def send_final_note(self, index: int, notes: Notes, *, with_output: bool, precedes_failure: bool = False) -> None:
-        is_long, is_congested = self.batch.keeps_long_output, with_output and self.ack_buffer.is_full
-        note = notes.take_final(with_output=with_output, is_long=is_long, is_congested=is_congested)
+        is_congested = with_output and self.ack_buffer.is_full
+        note = notes.take_final(with_output=with_output, is_congested=is_congested)
         self.send_note(index, note, precedes_failure=precedes_failure)
 
 

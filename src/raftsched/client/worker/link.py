@@ -357,7 +357,8 @@ class Link:
         if kind == "lease_batch":
             stream.note_response()
             stream.credit.receive(len(message.lease_batch.execution_ids), is_pooled=message.lease_batch.is_pooled)
-            if self._draining or not self._slots:
+            if self._draining or not self._slots or session.is_too_old(message.lease_batch):
+                self._withdraw_credit()
                 session.decline(message.lease_batch)
             elif (block := session.take(message.lease_batch, stream.settings)) is not None:
                 self._policy.leased(block.shortest_run_timeout_ms)
@@ -550,7 +551,7 @@ class Link:
 
     def _may_grant(self, session: Session) -> bool:
         buffer = session.ack_buffer
-        takes_work = self._slots > 0 and not session.lapsed and not self._draining
+        takes_work = self._slots > 0 and not (session.lapsed or self._draining or session.awaits_upgrade)
         return takes_work and not buffer.is_backed_up and buffer.unconfirmed <= _MAX_UNCONFIRMED
 
     def _credit_to_send(self, session: Session, home: NodeStream) -> int:
@@ -575,7 +576,7 @@ class Link:
         # Only the home has credit for a slot pool, so pooled handlers could not use these slots.
         if home.pace.interval_s or self._has_slot_pool:
             return []
-        others = [one for one in self._streams if one is not home and one.usable and one.uses_exchanges]
+        others = [one for one in self._streams if one is not home and one.usable]
         # One free slot is reserved for the home.
         spare = min(target, self._slots) - self.pool.unfinished - 1 - sum(one.credit.outstanding for one in others)
         return [one for one in others if not (one.credit.outstanding or one.is_suspect)][: max(0, spare)]

@@ -11,14 +11,13 @@ from functools import partial
 from typing import NamedTuple
 
 from raftsched.client.context import Context
-from raftsched.client.errors import InvalidField, LeaseOver, Unavailable
+from raftsched.client.errors import InvalidField
 from raftsched.client.worker.ack_buffer import AckBuffer
 from raftsched.client.worker.leases import HeldLeaseBlock
 from raftsched.v1.worker_pb2 import ClaimStarts, StartClaim, StartOutcome
 
 # Results wait this long for a claim that is about to come. If they left alone, the claim would wait for their commit.
 _EXPECTED_WITHIN_S = 0.01
-_RETRY_PAUSE_S = 0.2
 # The limits of ClaimStarts in worker.proto.
 _MAX_CLAIMS, _MAX_AFTER = 100, 1_000
 _STEP_SEPARATOR = "/step/"
@@ -58,15 +57,12 @@ class OwnStarts:
         """
         block, index = context.location
         assert isinstance(block, HeldLeaseBlock)
-        if block.batch.allows_start_claims:
-            claim = StartClaim(token=context.token, execution_id=context.execution_id, read_key=read_key)
-            claim.key = "" if key is None else context.start_key(key)
-            if any(_STEP_SEPARATOR in one for one in (claim.key, read_key)):
-                # The node would end the stream, at each resend.
-                raise InvalidField(f"must not contain {_STEP_SEPARATOR}", field="key")
-            outcome = await self._enqueue(claim)
-        else:
-            outcome = await self._claim_by_calls(context, key, read_key)
+        claim = StartClaim(token=context.token, execution_id=context.execution_id, read_key=read_key)
+        claim.key = "" if key is None else context.start_key(key)
+        if any(_STEP_SEPARATOR in one for one in (claim.key, read_key)):
+            # The node would end the stream, at each resend.
+            raise InvalidField(f"must not contain {_STEP_SEPARATOR}", field="key")
+        outcome = await self._enqueue(claim)
         if outcome.is_granted:
             block.claimed.add(index)
         return outcome
@@ -110,23 +106,3 @@ class OwnStarts:
         self._expected_until_s = 0.0
         self._buffer.flush()
         return self._buffer.unconfirmed_leases()
-
-    async def _claim_by_calls(self, context: Context, key: str | None, read_key: str) -> StartOutcome:
-        """Below cluster level 6, a claim needs a commit of its own, after that of the results."""
-        if key is None:
-            return StartOutcome(is_granted=True)
-        await self._buffer.wait_for(self._flush())
-        try:
-            is_first, value = await asyncio.gather(context.aclaim_start(key), _read(context, read_key))
-        except LeaseOver:
-            return StartOutcome()
-        return StartOutcome(is_granted=True, had_begun=not is_first, value=value)
-
-
-async def _read(context: Context, key: str) -> bytes | None:
-    while key and context.stop_reason is None:
-        try:
-            return await context.aget_key(key)
-        except Unavailable:
-            await asyncio.sleep(_RETRY_PAUSE_S)
-    return None

@@ -24,7 +24,7 @@ from raftsched.client.attempt.notes import Notes
 from raftsched.client.context import Context
 from raftsched.client.messages.failure_reports import Report, report_of
 from raftsched.client.messages.lease_block import LeaseBlock
-from raftsched.client.messages.results import encode_result
+from raftsched.client.messages.results import MAX_RESULT_BYTES, encode_result
 from raftsched.client.outcomes import Suspended
 from raftsched.client.worker import sentry
 from raftsched.client.worker.logs import current_execution, flush_output, use_line_buffering
@@ -270,7 +270,7 @@ def _outcome(run: Run, pipe: _Pipe, draining: Draining) -> Outcome:
     try:
         if run.join_trace is not None:
             variables.run(run.join_trace)
-        result = encode_result(variables.run(_call, run.function, context, pipe), max_bytes=context.max_result_bytes)
+        result = encode_result(variables.run(_call, run.function, context, pipe), max_bytes=MAX_RESULT_BYTES)
     except BaseException as error:  # noqa: BLE001 - whatever a handler raises is its failure
         if pipe.in_fork:
             _end_fork(error)

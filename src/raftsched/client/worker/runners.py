@@ -25,7 +25,7 @@ from raftsched.client.attempt.attempt_output import AttemptOutput
 from raftsched.client.attempt.draining import Draining
 from raftsched.client.context import Context, StopReason, log_fields
 from raftsched.client.messages.failure_reports import PlainFailure, Report, as_raised, report_of
-from raftsched.client.messages.results import encode_result
+from raftsched.client.messages.results import MAX_RESULT_BYTES, encode_result
 from raftsched.client.worker import sentry
 from raftsched.client.worker.failures import FailureReporter, shutdown_report, timeout_report, while_draining
 from raftsched.client.worker.handlers import Handler, Mode
@@ -596,7 +596,7 @@ class RunnerPool:
                 else:
                     returned = await self._call(handler, context)
                 if returned is not None:
-                    result = encode_result(returned, max_bytes=block.max_result_bytes)
+                    result = encode_result(returned, max_bytes=MAX_RESULT_BYTES)
             except BaseException as raised:  # noqa: BLE001 - whatever a handler raises is its failure, SystemExit too
                 error = as_raised(raised)
             if mode is THREAD and runner.current is not None:
@@ -678,7 +678,7 @@ class RunnerPool:
             return None
         if block.with_prelude and block.ids[index] in block.with_prelude:
             return None
-        result = b"" if returned is None else encode_result(returned, max_bytes=done.max_result_bytes)
+        result = b"" if returned is None else encode_result(returned, max_bytes=MAX_RESULT_BYTES)
         done_block = runner.block
         done_id = done_block.ids[runner.index]
         block.next = index + 1
@@ -711,7 +711,7 @@ class RunnerPool:
     async def _call_and_conclude(self, handler: Handler, context: Context) -> bytes:
         """Returns or raises what the worker will report, so that a span around the call records the same."""
         try:
-            result = encode_result(await self._call(handler, context), max_bytes=context.max_result_bytes)
+            result = encode_result(await self._call(handler, context), max_bytes=MAX_RESULT_BYTES)
         except BaseException as error:
             if (ending := await context.conclude_run(error)) is error:
                 raise

@@ -40,6 +40,8 @@ _AT_RISK_FRACTION = 0.6
 _STARTED_TOGETHER_MS = 50
 # The maximum number of fencing tokens in `Session._cancelled_early`.
 _MAX_EARLY_CANCELS = 1_000
+# After a lease from a cluster that is too old, the worker asks for no work for this long (rule J2).
+_UPGRADE_WAIT_S = 10.0
 
 # A node may ask whether a handler has started before it cancels the execution; see `Session.cancel`. If it has not, the
 # worker drops the execution, and releases it after this long in case the cancellation failed.
@@ -111,6 +113,8 @@ class Session:
         self.blocked_s, self._read_s = -math.inf, opened_s
         # Whether the session may have expired.
         self.lapsed = False
+        # When a lease has last shown that the cluster is too old; None if none has.
+        self._too_old_s: float | None = None
         # Whether a lapse has ever stopped a handler. Its execution has begun, and no outcome is reported for it.
         self._has_abandoned = False
         self._handlers = handlers
@@ -314,6 +318,21 @@ class Session:
         message = worker_pb2.WorkerMessage()
         message.release.leases.add(token=token, execution_ids=executions)
         self._send_release(message)
+
+    def is_too_old(self, batch: worker_pb2.LeaseBatch) -> bool:
+        """Whether the lease lacks features on which handlers rely. If so, the session `awaits_upgrade` for a while."""
+        if batch.allows_large_steps:
+            return False
+        if self._too_old_s is None:
+            logger.error(
+                "NODE_TOO_OLD: this worker runs nothing until every node is upgraded and none has [upgrade] hold = true"
+            )
+        self._too_old_s = time.monotonic()
+        return True
+
+    @property
+    def awaits_upgrade(self) -> bool:
+        return self._too_old_s is not None and time.monotonic() < self._too_old_s + _UPGRADE_WAIT_S
 
     def decline(self, batch: worker_pb2.LeaseBatch) -> None:
         """Releases a lease that has just arrived, except for executions that the worker has taken before."""

@@ -17,7 +17,14 @@ from typing import TYPE_CHECKING, Protocol
 import grpc
 import grpc.aio
 
-from raftsched.client.errors import InvalidField, PermissionDenied, RaftschedError, Unauthenticated, from_rpc
+from raftsched.client.errors import (
+    InvalidField,
+    NodeTooOld,
+    PermissionDenied,
+    RaftschedError,
+    Unauthenticated,
+    from_rpc,
+)
 from raftsched.client.transport import chance, failover
 from raftsched.client.transport.caller import caller_metadata
 from raftsched.client.transport.channels import open_channel
@@ -67,10 +74,10 @@ class StreamOwner(Protocol):
         """Called when the node accepts the Hello that was sent at `hello_s`, by the monotonic clock."""
 
     def received(self, stream: "NodeStream", message: worker_pb2.ServerMessage) -> None:
-        """Called for each bare message, and for each part of an exchange."""
+        """Called for each part of an exchange, and for a SessionLost in place of the Welcome."""
 
     def received_all(self, stream: "NodeStream") -> None:
-        """Called after a bare message, and after the last part of an exchange."""
+        """Called after the last part of an exchange."""
 
     def fill_exchange(self, stream: "NodeStream") -> None:
         """Called before the stream writes. Whatever the owner sends now travels with the queued messages."""
@@ -113,12 +120,9 @@ class NodeStream:
         self.session: Session | None = None
         # How many executions the worker has allowed the node to send on this connection, and how many have arrived.
         self.credit = StreamCredit()
-        # Whether the latest Welcome has accepted exchanges. If not, each message is written alone.
-        self.uses_exchanges = False
-        self._uses_fragments = False
         self.fragments = Fragments()
         self.pace = Pace()
-        # The settings of the latest LeaseBatch, including its `known_kinds`. Empty without exchanges.
+        # The settings of the latest LeaseBatch, including its `known_kinds`.
         self.settings: list[worker_pb2.JobKind] = []
         # Whether the node has hung or lacked a quorum, and has not renewed the session since. The owner sets it. It
         # outlasts the connection, because a node without a quorum may still accept a Hello.
@@ -168,7 +172,7 @@ class NodeStream:
         """Queues a serialized copy of the message, so the caller may change the message afterwards."""
         kind = message.WhichOneof("message") or ""
         whole_bytes = MAX_WHOLE_REPEAT_BYTES if is_repeat else MAX_WHOLE_BYTES
-        if len(data := message.SerializeToString()) > whole_bytes and kind == "ack" and self._uses_fragments:
+        if len(data := message.SerializeToString()) > whole_bytes and kind == "ack":
             self.fragments.unsent.append(memoryview(data))
             self._send_fragment()
             return
@@ -251,6 +255,8 @@ class NodeStream:
             logger.info("the node at %s ended the stream", self.address, extra=fields)
         except SessionOver as over:
             logger.warning("%s says that the session is over: %s", self.address, over, extra=fields)
+        except NodeTooOld as too_old:
+            self._owner.refused(self, too_old)
         except TimeoutError:
             self._log_outage("%s accepted the connection, but the handshake timed out", self.address, extra=fields)
         except grpc.aio.AioRpcError as failure:
@@ -300,12 +306,9 @@ class NodeStream:
             await self._handshake(call)
             writer = asyncio.create_task(self._write(call))
             while isinstance(message := await call.read(), worker_pb2.ServerMessage):
-                if message.HasField("exchange"):
-                    self.pace.interval_s = message.exchange.interval_ms / 1000
-                    for part in message.exchange.messages:
-                        self._receive(part)
-                else:
-                    self._receive(message)
+                self.pace.interval_s = message.exchange.interval_ms / 1000
+                for part in message.exchange.messages:
+                    self._receive(part)
                 self._owner.received_all(self)
         finally:
             call.cancel()
@@ -326,9 +329,8 @@ class NodeStream:
             self._send_fragment()
         elif kind == "lease_batch":
             batch = message.lease_batch
-            if self.uses_exchanges:
-                # A JobKind that is not copied would keep its whole message in memory, with all payloads.
-                self.settings[batch.known_kinds :] = map(copy.deepcopy, batch.kinds)
+            # A JobKind that is not copied would keep its whole message in memory, with all payloads.
+            self.settings[batch.known_kinds :] = map(copy.deepcopy, batch.kinds)
             if batch.wants_receipt:
                 self.send(worker_pb2.WorkerMessage(receipt=worker_pb2.Receipt(token=batch.token)))
         self._owner.received(self, message)
@@ -356,14 +358,14 @@ class NodeStream:
             self._owner.received(self, response)
         if response.WhichOneof("message") != "welcome":
             raise SessionOver("the node did not respond with Welcome")
+        if not response.welcome.uses_exchanges:
+            raise NodeTooOld(f"The node at {self.address} is too old for this worker: upgrade the nodes first.")
         self._welcomed = self._was_welcomed = True
         self._half_closed = False
         self._ended.clear()
         self._welcomed_s = time.monotonic()
         self._logged_cause = ""
         self.node = response.welcome.node
-        self.uses_exchanges = response.welcome.uses_exchanges
-        self._uses_fragments = response.welcome.uses_fragments
         self.credit, self.pace, self.settings = StreamCredit(), Pace(), []
         self.note_response()
         self._owner.welcomed(self, response.welcome, hello_s)
@@ -378,7 +380,7 @@ class NodeStream:
                 # Messages that are queued during a write wait for the next iteration, which fills their exchange.
                 while self._queue:
                     self.pace.sent(time.monotonic())
-                    await call.write(take_exchange(self._queue) if self.uses_exchanges else self._queue.popleft()[1])
+                    await call.write(take_exchange(self._queue))
                     if self._wake.is_set():
                         break
                 if self._half_closed and not self._queue:

@@ -114,7 +114,7 @@ class HandlerWatchdog:
                 runner.observed, runner.observed_s, runner.reported = context, now_s, False
             if (notes := context.notes) is not None and not runner.block.ack_buffer.is_backed_up:
                 runner.block.send_note(runner.index, notes.take_interim(now_s))
-                if notes.output is not None and runner.block.batch.keeps_long_output:
+                if notes.output is not None:
                     writers.append(Writer(runner.block, runner.index, notes, runner.observed_s))
             long = now_s - runner.observed_s >= self._listener.started_after_s
             grace_ms = runner.block.grace_ms(runner.index) if runner.block.has_at_most_once else 0

@@ -27,7 +27,6 @@ REQUESTS = itertools.count(1)
 async def cluster(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[ScriptedCluster]:
     monkeypatch.setattr(live_output, "FIRST_CHECKPOINT_AFTER_S", 0.0)
     async with ScriptedCluster() as cluster:
-        cluster.keeps_long_output = True
         yield cluster
 
 
@@ -99,15 +98,11 @@ async def test_a_success_discards_its_checkpoint(cluster: ScriptedCluster) -> No
     assert [note.output_kind for note in cluster.all_messages("ack")[-1].notes] == [OUTPUT_KIND_DISCARD]
 
 
-@pytest.mark.parametrize(("keep_output", "is_long"), [(False, True), (True, False)])
-async def test_no_checkpoint_without_keep_output_or_for_an_older_cluster(
-    cluster: ScriptedCluster, keep_output: bool, is_long: bool
-) -> None:
-    cluster.keeps_long_output = is_long
-    async with serving(waiting_worker(cluster, released := asyncio.Event(), keep_output=keep_output)):
+async def test_no_checkpoint_without_keep_output(cluster: ScriptedCluster) -> None:
+    async with serving(waiting_worker(cluster, released := asyncio.Event(), keep_output=False)):
         (entry,) = cluster.add("wait")
         await cluster.until(lambda: entry.started)
-        assert (await ask(cluster, entry)).is_known == keep_output
+        assert not (await ask(cluster, entry)).is_known
         released.set()
     assert not [note for ack in cluster.all_messages("ack") for note in ack.notes]
 
