@@ -45,7 +45,7 @@ _ENCODING_BYTES = [bytes((encoding,)) for encoding in range(256)]
 
 def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Acknowledged:
     """Sets executions to SUCCEEDED and stores their results. Raises InvalidField."""
-    blocks, reported = command.blocks[:], _checked_results(command, context.level)
+    blocks, reported = command.blocks[:], _checked_results(command)
     leased, positions, stale = reports.match(
         context,
         blocks,
@@ -133,7 +133,7 @@ def release(context: ApplyContext, leased: ExecutionBatch) -> None:
         end_as_revoked(context, execution_key, execution_row)
 
 
-def _checked_results(command: command_pb2.Ack, level: int) -> list[list[bytes]]:
+def _checked_results(command: command_pb2.Ack) -> list[list[bytes]]:
     """Validates the whole command, and returns the results of each of its lease blocks. Raises InvalidField."""
     reported, total = [], 0
     for number, block in enumerate(command.blocks[:]):

@@ -45,7 +45,7 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
     )
     for position, execution_key in enumerate(asked):
         _check(context, position, execution_key, found, job_rows)
-    _check_copies(context, found.values())
+    _check_copies(found.values())
     outdated = _outdated_replays(context, asked, found)
     if command.from_entry and not any(found[asked[0]][rows.EXECUTION_REPLAYED_AS]):
         replaying.forget_from(context, keys.unpack_id(asked[0]), found[asked[0]], command.from_entry)
@@ -161,7 +161,7 @@ def _check(
         raise IllegalTransition(problem, field=field, job=str(job), execution=execution)
 
 
-def _check_copies(context: ApplyContext, execution_rows: Iterable[bytes]) -> None:
+def _check_copies(execution_rows: Iterable[bytes]) -> None:
     """A replay is atomic, so it cannot stop when its budget is spent."""
     copied = (row for row in execution_rows if keeps_payload(row) and not any(row[rows.EXECUTION_REPLAYED_AS]))
     sizes = (rows.number_at(row, rows.EXECUTION_PAYLOAD_BYTES) for row in copied)

@@ -32,7 +32,7 @@ def apply_put_grant(context: ApplyContext, command: grants_pb2.PutGrant) -> Done
     A replacement that changes nothing writes nothing, so a deployment may repeat it without ending any stream.
     """
     access, name, token = context.access, command.grant.name, command.token_sha256
-    _check(command, context.level)
+    _check(command)
     # This comes before NameTaken, to which a script may respond by revoking the name's valid token.
     revoked = context.writer.get(context.tables.meta, meta_keys.META_REVOKED_TOKEN + token)
     if revoked is not None and not (command.reinstate or _completes_replacement(context, command, revoked)):
@@ -107,7 +107,7 @@ def forget_expired(context: ApplyContext, until_ms: int, limit: int) -> int:
     return len(names)
 
 
-def _check(command: grants_pb2.PutGrant, level: int) -> None:
+def _check(command: grants_pb2.PutGrant) -> None:
     grant = command.grant
     if not 1 <= len(grant.name) <= grants.NAME_MAX_LENGTH:
         raise InvalidField(f"must have 1–{grants.NAME_MAX_LENGTH} characters", field="grant.name")

@@ -58,12 +58,6 @@ def application_of(version: TaskVersion) -> str:
     return f"{UNNAMED}.{version.application}" if version.application and not version.application_is_derived else UNNAMED
 
 
-def running_schedules(view: View, namespace: str) -> set[str]:
-    """Returns the names of the schedules that open sessions have declared."""
-    running = (use.digest for use in task_versions.of_namespace(view, namespace).uses if use.sessions)
-    return {one.name for digest in running for one in task_versions.get_version(view, namespace, digest).schedules}
-
-
 def is_registered(view: View, namespace: str, schedule: TaskSchedule) -> bool:
     """Whether a worker or a deployment script has registered the schedule, and its job is neither ended nor dormant."""
     declared = get_declaration(view, declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, schedule.name))
