@@ -12,6 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from functools import cache
+from itertools import cycle, islice
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -35,33 +36,35 @@ _SETTLING_TICK = {"limit": 2_000, "grace_ms": (1 << 32) - 1, "defers_backfills":
 _FIRST_REQUEST = 1 << 50
 
 
+# Even a small sample has states with rows in these tables, as far as a release has them.
+_FIRST_TABLES = (
+    *("names", "execution_columns", "ready", "ready_blocks", "leases", "dead_letters", "dedup", "workflows"),
+    *("waits", "families", "job_keys", "share_accounts"),
+)
+
+
 class Case(NamedTuple):
-    """A log, the number of its entries that make the old state, and the seed of the further entries."""
+    """The old state is the log's, once `table` has had rows after `stop` entries. `seed` draws the further entries."""
 
     log: Log
+    table: str
     stop: int
     seed: int
 
     def __str__(self) -> str:
-        return f"{self.log.name}, stopped after entry {self.stop}, with seed {self.seed}"
+        return f"{self.log.name}, stopped after {self.stop} entries with {self.table}, with seed {self.seed}"
 
 
 def cases(release: Released, count: int, seed: int) -> Iterator[Case]:
-    """Yields cases in rounds, each of which has a simulation, and logs that together fill every table."""
-    rng = random.Random(f"{release} {seed}")
-    logs = [log for log in covering_logs(release) if len(log.entries) > 3]
-    missing: set[str] = set()
-    for _ in range(count):
-        if missing:
-            table = rng.choice(sorted(missing))
-            log = rng.choice([log for log in logs if table in log.tables])
-        else:
-            missing = {table for log in logs for table in log.tables}
-            log = rng.choice([log for log in logs if log.is_simulation])
-        missing -= {*log.tables}
-        # Most logs end with all their work done, so most cases stop earlier.
-        stop = rng.choice([len(log.entries), *(rng.randint(2, len(log.entries)) for _ in range(3))])
-        yield Case(log, stop, rng.getrandbits(32))
+    """Yields cases for the release's tables in turn. Longer logs are preferred, since they have more kinds of rows."""
+    rng, logs = random.Random(f"{release} {seed}"), covering_logs(release)
+    used = {table for log in logs for table in log.tables}
+    tables = [*filter(used.__contains__, _FIRST_TABLES), *rng.sample(sorted(used), len(used))]
+    for table in islice(cycle(tables), count):
+        having = [log for log in logs if table in log.tables]
+        (log,) = rng.choices(having, [min(len(log.entries), 100) for log in having])
+        # Most logs end with all their work done, so most cases stop early.
+        yield Case(log, table, rng.randint(1, 1 + len(log.entries) // rng.choice([1, 2, 8])), rng.getrandbits(32))
 
 
 def commands_of(entry: bytes) -> Iterator[Command]:
@@ -71,10 +74,10 @@ def commands_of(entry: bytes) -> Iterator[Command]:
 
 
 class Twins:
-    """The sealed and the live machine, on copies of one settled state."""
+    """The sealed and the live machine, on copies of one settled state. `remaining` is the rest of the case's log."""
 
-    def __init__(self, case: Case, sealed: Any, live: Machine) -> None:
-        self.case, self.sealed, self.live = case, sealed, live
+    def __init__(self, case: Case, sealed: Any, live: Machine, remaining: list[bytes]) -> None:
+        self.case, self.sealed, self.live, self.remaining = case, sealed, live, remaining
 
     def apply(self, entry: bytes) -> None:
         """Applies the entry to both machines, and requires the same writes and results."""
@@ -99,14 +102,19 @@ class Twins:
 def twins_of(case: Case) -> Iterator[Twins]:
     log = case.log
     with scratch_directory() as directory, closing(sealed_machine(directory / "sealed", log.level)) as sealed:
-        for index, entry in enumerate(log.entries[: case.stop], 1):
+        left = case.stop
+        for index, entry in enumerate(log.entries, 1):
             sealed.apply_entry(index, log.term(index), entry)
+            view = sealed.view()
+            if not (left := left - bool(view.entries(getattr(view.tables, case.table)))):
+                break
+        remaining = log.entries[sealed.applied_index :]
         _settle(sealed)
         sealed.commit()
         shutil.copytree(directory / "sealed", directory / "live")
         try:
             with closing(Machine(Store(directory / "live", map_size=MAP_BYTES), node_id=1)) as live:
-                yield Twins(case, sealed, live)
+                yield Twins(case, sealed, live, remaining)
         except Exception as error:
             error.add_note(f"in {case}")
             raise
@@ -179,7 +187,7 @@ class FurtherEntries:
         self._request = _FIRST_REQUEST
         self._remaining = (
             entry
-            for entry in log.entries[twins.case.stop :]
+            for entry in twins.remaining
             if not any(command.HasField("set_level") for command in commands_of(entry))
         )
         # These know the names, dedup keys and request ids that the old rows have.

@@ -136,22 +136,22 @@ def compare_answers(case: Case, package: str) -> None:
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)
 def test_both_machines_make_the_same_writes(release: Released) -> None:
-    for case in cases(release, 12, seed=1):
+    for case in cases(release, 9, seed=1):
         continue_state(case)
 
 
 @pytest.mark.parametrize("release", RELEASES[:-1], ids=str)
 def test_both_releases_give_the_same_answers(release: Released, released_queries: str) -> None:
-    for case in cases(release, 5, seed=2):
+    for case in cases(release, 4, seed=2):
         compare_answers(case, released_queries)
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("release", RELEASES, ids=str)
 def test_a_large_sample_has_the_same_writes_and_answers(release: Released, released_queries: str) -> None:
-    for case in cases(release, 100, seed=3):
+    for case in cases(release, 80, seed=3):
         continue_state(case)
-    for case in cases(release, 30, seed=4):
+    for case in cases(release, 20, seed=4):
         compare_answers(case, released_queries)
 
 
@@ -159,4 +159,4 @@ def test_another_write_for_an_old_job_is_noticed(monkeypatch: pytest.MonkeyPatch
     pause = table.APPLY["pause_job"]
     monkeypatch.setitem(table.APPLY, "pause_job", lambda context, one: pause(context, type(one)(job=one.job, note="?")))
     with pytest.raises(AssertionError, match="another digest"):
-        [*map(continue_state, cases(FIRST, 12, seed=1))]
+        [*map(continue_state, cases(FIRST, 30, seed=1))]
