@@ -1,17 +1,16 @@
 """Further failures of a crontab line repeat its open alert. tests/reference/test_hosts.py checks the times."""
 
 import json
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from raftsched.internal.v1 import command_pb2
-from raftsched.model import alerts, levels
+from raftsched.model import alerts
 from raftsched.model.failure_groups import SILENT_EXIT
 from raftsched.v1.alert_pb2 import ALERT_KIND_DEAD_LETTER
 from tests.unit.state.support.alerts import alert_events, put_rule
 from tests.unit.state.support.machines import MINUTE_MS, Node
+from tests.unit.state.support.sealed import SealedNode
 
 HOUR_MS = 60 * MINUTE_MS
 HEADING, CUT_HEADING = "exit status 1, output:\n", "exit status 1, the end of its output:\n"
@@ -102,11 +101,12 @@ def test_the_alert_of_another_job_is_not_repeated(node: Node) -> None:
 
 
 @pytest.mark.parametrize("error", [SILENT_EXIT, LEFTOVER])
-def test_an_alert_from_level_7_is_repeated_by_the_first_failure_at_level_8(tmp_path: Path, error: str) -> None:
-    with closing((node := Node(tmp_path, level=levels.REPEATED_ALERTS - 1)).machine):
-        add_line(node, "sh backup")
-        assert messages(node, *[error] * 22) == [1, *[0] * 21]
-        node.do(command_pb2.SetLevel(level=levels.REPEATED_ALERTS))
+def test_an_alert_that_an_earlier_release_never_repeated_is_repeated_by_the_next_failure(
+    tmp_path: Path, error: str
+) -> None:
+    add_line(old := SealedNode(tmp_path, 7), "sh backup")
+    assert messages(old, *[error] * 22) == [1, *[0] * 21]
+    with old.converted() as node:
         assert messages(node, error, error) == [1, 0]
 
 

@@ -1,13 +1,11 @@
 """A command that succeeds but writes to standard error has one alert, until it runs cleanly."""
 
 import json
-from contextlib import closing
-from pathlib import Path
 
 import pytest
 
 from raftsched.internal.v1 import alerting_pb2, command_pb2
-from raftsched.model import alerts, levels
+from raftsched.model import alerts
 from raftsched.model.failure_groups import SILENT_EXIT
 from raftsched.state.results import Leased
 from raftsched.store.records import alert_rows
@@ -62,18 +60,16 @@ def test_an_error_after_chatter_is_sent_once_more(node: Node, error: str) -> Non
     assert alert_events(node) == ["+1", "+1", "-1"]
 
 
-@pytest.mark.parametrize(("level", "repeats"), [(levels.WARNINGS, 1), (levels.REPEATED_ALERTS, 5)])
-def test_varying_chatter_has_an_allowance_and_hides_no_error(tmp_path: Path, level: int, repeats: int) -> None:
-    with closing((node := Node(tmp_path, level=level)).machine):
-        session = line(node)
-        for text in ["done, 0 errors", "+ curl --fail", "failed=0", *"uvwxyz"]:
-            run_next(node, session, text)
-        assert alert_events(node) == ["+1"] * (1 + repeats)
-        for _ in range(2):
-            run_next(node, session, f"{DUMP_FAILED}\ndone, 0 errors")
-        assert alert_events(node) == ["+1"] * (2 + repeats)
-        run_next(node, session)
-        assert not [*alert_rows.scan(node.machine.view(), alert_rows.ALLOWANCE)]
+def test_varying_chatter_has_an_allowance_and_hides_no_error(node: Node) -> None:
+    session, repeats = line(node), 5
+    for text in ["done, 0 errors", "+ curl --fail", "failed=0", *"uvwxyz"]:
+        run_next(node, session, text)
+    assert alert_events(node) == ["+1"] * (1 + repeats)
+    for _ in range(2):
+        run_next(node, session, f"{DUMP_FAILED}\ndone, 0 errors")
+    assert alert_events(node) == ["+1"] * (2 + repeats)
+    run_next(node, session)
+    assert not [*alert_rows.scan(node.machine.view(), alert_rows.ALLOWANCE)]
 
 
 @pytest.mark.parametrize("kind", alerts.FAILURE_KINDS)
@@ -111,10 +107,3 @@ def test_the_alert_outlasts_a_failure_and_ends_with_its_job(node: Node) -> None:
 def test_only_a_shell_job_can_raise_it(node: Node) -> None:
     run_next(node, line(node, "mail.send"), DUMP_FAILED)
     assert alert_events(node) == []
-
-
-def test_an_earlier_level_ignores_a_warning(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=levels.WARNINGS - 1)
-    with closing(node.machine):
-        run_next(node, line(node), DUMP_FAILED)
-        assert alert_events(node) == []

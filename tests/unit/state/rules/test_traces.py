@@ -1,7 +1,3 @@
-from pathlib import Path
-
-import pytest
-
 from raftsched.internal.v1 import command_pb2
 from tests.unit.state.support.machines import Node, create_command, wrapped
 
@@ -27,9 +23,6 @@ def test_a_block_names_each_trace_once_and_a_deleted_job_leaves_none(node: Node)
     assert not node.table("traces")
 
 
-@pytest.mark.parametrize("level", [1, 2])
-def test_traces_are_stored_from_level_2_on(tmp_path: Path, level: int) -> None:
-    node = Node(tmp_path, level=level)
+def test_a_traced_create_stores_one_row(node: Node) -> None:
     traced(node, create_command(1), "call")
-    assert len(node.table("traces")) == level - 1
-    node.machine.close()
+    assert len(node.table("traces")) == 1

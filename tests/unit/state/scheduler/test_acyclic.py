@@ -10,8 +10,8 @@ class Entry(bytearray):
 
 
 def backlog(tenants: int) -> TenantQueues:
-    queues = TenantQueues(1, lambda _: LaneGroup(0, "h", "default", 1, 1, None), set())
-    queues.add(Runs(1, 0, 0, tenants, [*range(tenants)], [*range(tenants)], [bytes(ENTRY_BYTES)] * tenants))
+    queues = TenantQueues(1, lambda _: LaneGroup(0, "h", "default", 1), set())
+    queues.add(Runs(1, 0, 0, tenants, [*range(tenants)], [], [bytes(ENTRY_BYTES)] * tenants))
     return queues
 
 
@@ -34,9 +34,9 @@ def test_a_full_collection_does_not_grow_with_the_tenants() -> None:
 
 def test_a_discarded_backlog_is_freed_despite_its_cycles() -> None:
     queues = backlog(2_000)
-    queues.tenants[1_999].lanes[1_999] = Entry(ENTRY_BYTES)
-    entry = weakref.ref(queues.tenants[1_999].lanes[1_999])
-    queues.throttle_lane(queues.tenants[1_999], 1_999)
+    queues.tenants[1_999].lanes[0] = Entry(ENTRY_BYTES)
+    entry = weakref.ref(queues.tenants[1_999].lanes[0])
+    queues.throttle_lane(queues.tenants[1_999], 0)
     queues.throttle_tenant(queues.tenants[1_998])
     del queues
     gc.collect()

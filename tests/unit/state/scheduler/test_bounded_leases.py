@@ -1,6 +1,5 @@
 """The cost of a lease follows what it takes, not the number of lanes or blocks that wait."""
 
-import gc
 import random
 from collections.abc import Callable
 from contextlib import closing
@@ -10,8 +9,6 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
-from raftsched.state.earlier.round_robin import eased_lanes, keyed_lanes
 from raftsched.state.scheduler import blocks, candidates, cursors, tenant_queues
 from raftsched.v1 import limit_pb2
 from tests.soak import seeds
@@ -132,32 +129,19 @@ def a_handler_is_mistyped(node: Node, size: int) -> int:
     ],
 )
 @pytest.mark.parametrize("limit", [5, 11])
-@pytest.mark.parametrize("node_level", [levels.LEVEL_5, levels.HIGHEST])
 def test_a_lease_costs_the_same_with_ten_times_the_lanes(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, prepare: Callable[[Node, int], int], limit: int, node_level: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, prepare: Callable[[Node, int], int], limit: int
 ) -> None:
     # These bounds must lie below the smaller size, because the cost rises up to them.
     monkeypatch.setattr(tenant_queues, "MOST_ON_DEMAND", 20)
-    monkeypatch.setattr(eased_lanes, "_LOOKUPS_PER_MISS", 8)
     monkeypatch.setattr(candidates, "SPARE_TENANTS", 8)
     calls = []
     for size in (50, 500):
-        node = Node(tmp_path / str(size), level=node_level)
+        node = Node(tmp_path / str(size))
         session = prepare(node, size)
         with closing(node.machine):
             calls.append(calls_of(partial(node.lease, session, limit)))
     assert calls[1] < 1.2 * calls[0], calls
-
-
-@pytest.mark.parametrize("node_level", [levels.LEVEL_5])
-def test_a_lease_frees_its_search_without_the_garbage_collector(node: Node) -> None:
-    session = shared_keys_are_freed(node, 50)
-    gc.disable()
-    try:
-        assert node.lease(session, 1).executions
-        assert not [one for one in gc.get_objects(0) if type(one) is eased_lanes.EasedLanes]
-    finally:
-        gc.enable()
 
 
 def test_blocks_that_become_sparse_together_are_rewritten_a_few_at_a_time(
@@ -173,18 +157,19 @@ def test_blocks_that_become_sparse_together_are_rewritten_a_few_at_a_time(
         assert len(whole.intersection(node.table("ready_blocks"))) == unchanged
 
 
-@pytest.mark.parametrize("node_level", [levels.LEVEL_5])
-def test_many_cursors_of_a_former_worker_group_go_with_their_tenants(
-    node: Node, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("most_dropped", "groups"), [(1, 2), (2, 1)])
+def test_the_cursors_of_a_former_worker_group_go_at_once_if_few_or_else_with_their_priority(
+    node: Node, monkeypatch: pytest.MonkeyPatch, most_dropped: int, groups: int
 ) -> None:
-    monkeypatch.setattr(cursors, "MOST_DROPPED", 10)
+    monkeypatch.setattr(cursors, "MOST_DROPPED", most_dropped)
+    monkeypatch.setattr(candidates, "SPARE_TENANTS", 1)
     node.create(handler="mistyped")
     node.create(40, tenants=names(20))
     node.fire()
-    node.lease(former := open_with(node, "h"), 20)
+    node.lease(former := open_with(node, "h"), 2)
     node.do(command_pb2.CloseSession(session=former))
     node.lease(open_with(node, "h", "new"), 1)
-    assert len(node.table("ready_cursors")) > 20
+    assert len(node.table("ready_cursors")) == 2 * groups
     node.lease(node.open_session())
     assert not node.table("ready_cursors")
 
@@ -217,19 +202,14 @@ def run_with_shared_keys(node: Node, rng: random.Random, *, reserves: bool) -> N
 
 @pytest.mark.suite("long")
 @pytest.mark.parametrize("seed", seeds(2, 24))
-@pytest.mark.parametrize("node_level", [levels.LEVEL_5, levels.HIGHEST])
-def test_leases_are_the_same_however_lazily_shared_keys_are_opened(
+def test_leases_are_the_same_however_lazily_tenants_are_indexed(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
     monkeypatch.setattr(candidates, "SPARE_TENANTS", seed % 3)
-    bounds = ((keyed_lanes, "MOST_OPEN_SHARERS"), (tenant_queues, "MOST_ON_DEMAND"))
-    for module, name in bounds:
-        monkeypatch.setattr(module, name, seed % 3)
-    monkeypatch.setattr(eased_lanes, "_LOOKUPS_PER_MISS", 1 if seed % 2 else 16)
-    run_with_shared_keys(node, random.Random(seed), reserves=node.machine.level >= levels.FAIR_SHARES and seed % 2 == 0)
-    for module, name in bounds:
-        monkeypatch.setattr(module, name, 1_000)
-    other = Node(tmp_path / "other", level=node.machine.level)
+    monkeypatch.setattr(tenant_queues, "MOST_ON_DEMAND", seed % 3)
+    run_with_shared_keys(node, random.Random(seed), reserves=seed % 2 == 0)
+    monkeypatch.setattr(tenant_queues, "MOST_ON_DEMAND", 1_000)
+    other = Node(tmp_path / "other")
     for number, entry in enumerate(node.entries):
         other.apply(entry)
         if number % 50 == 0:

@@ -1,18 +1,17 @@
 """The default limit of tenants and the rates of concurrency keys, whose buckets exist only while they are not full."""
 
 from collections.abc import Callable
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.commands import lease
-from raftsched.state.results import Done, Reclaimed
+from raftsched.state.results import Reclaimed
 from raftsched.v1.limit_pb2 import LIMIT_SCOPE_TENANT as OF_TENANT
 from tests.unit.state.support.limits import counts, delete, put
 from tests.unit.state.support.machines import QUEUE, Node
+from tests.unit.state.support.sealed import SealedNode
 
 # Makes a number of executions ready for the tenant or key with this name, at this rate per second.
 Add = Callable[[str, int, float], None]
@@ -161,16 +160,13 @@ def test_each_tenant_under_the_default_gets_its_weight(node: Node, session: int)
     node.check()
 
 
-def test_a_limit_from_level_3_is_the_default_only_once_it_is_put_again(tmp_path: Path) -> None:
-    node = Node(tmp_path / "old", level=levels.LEVEL_3)
-    with closing(node.machine):
-        put(node, OF_TENANT, "*", concurrency=1)
-        for tenant in ("a", "*"):
-            ready(node, 9, tenant=tenant)
-        node.want(Done, command_pb2.SetLevel(level=levels.LEVEL_4, release="0.4.0"))
+def test_a_limit_that_an_earlier_release_wrote_is_the_default_only_once_it_is_put_again(tmp_path: Path) -> None:
+    put(old := SealedNode(tmp_path, 3), OF_TENANT, "*", concurrency=1)
+    for tenant in ("a", "*"):
+        ready(old, 9, tenant=tenant)
+    with old.converted() as node:
         leased = node.lease(session := node.open_session(), 5)
         assert counts(node, leased) == {"a": 4, "*": 1}
         node.ack(leased.token, leased.executions)
         put(node, OF_TENANT, "*", concurrency=1)
         assert counts(node, node.lease(session)) == {"a": 1, "*": 1}
-        node.check()

@@ -6,13 +6,11 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
-from raftsched.model.errors import InvalidField
-from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES, SMALL_RESULT_MAX_BYTES
+from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.state.results import Done
 from tests.soak import seeds
 from tests.unit.state.support.job_keys import send
-from tests.unit.state.support.machines import QUEUE, Node, ack_command, cancel_command, create_command, replayed
+from tests.unit.state.support.machines import QUEUE, Node, cancel_command, replayed
 
 SMALL, LARGE = bytes(SMALL_PAYLOAD_MAX_BYTES), bytes(SMALL_PAYLOAD_MAX_BYTES + 1)
 
@@ -73,15 +71,3 @@ def test_any_mix_of_sizes_and_workers_runs_each_job(node: Node, tmp_path: Path, 
     replica = replayed(node, tmp_path / "replica")
     assert replica.dump() == node.dump()
     replica.store.close()
-
-
-def test_level_4_keeps_its_limits(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=levels.LEVEL_4)
-    leased = node.run(session := node.open_session())
-    ack = ack_command(leased.token, leased.executions)
-    ack.blocks[0].results.append(bytes(SMALL_RESULT_MAX_BYTES + 1))
-    node.refused(InvalidField, ack)
-    node.refused(InvalidField, create_command(1, payloads=[LARGE]))
-    node.refused(InvalidField, command_pb2.TriggerJob(job=leased.jobs[0], payload=LARGE))
-    node.refused(InvalidField, command_pb2.NameHandlers(session=session, accepts_large_payloads=True))
-    node.store.close()

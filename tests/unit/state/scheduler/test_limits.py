@@ -1,13 +1,10 @@
 """Limits of queues, tenants, handlers and concurrency keys are never exceeded, and never delay other executions."""
 
 from collections import Counter
-from contextlib import closing
-from pathlib import Path
 
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import BURST_MAX, CONCURRENCY_MAX
 from raftsched.state.commands import put_limit
@@ -251,20 +248,17 @@ def test_a_rate_lets_its_burst_through_and_then_one_at_a_time(node: Node) -> Non
 
 
 @pytest.mark.parametrize("scope", SETTINGS)
-@pytest.mark.parametrize(("level", "refunded"), [(levels.LEVEL_3, 0), (levels.LEVEL_4, 3)])
-def test_a_release_refunds_each_unstarted_execution_once(tmp_path: Path, scope: int, level: int, refunded: int) -> None:
-    node = Node(tmp_path, level=level)
-    with closing(node.machine):
-        put(node, scope, NAMES[scope], rate_per_s=1, burst=6)
-        node.create(20, queue="q", tenant="t", handler="work")
-        node.fire()
-        session = node.open_session()
-        leased = node.lease(session, 100, "q")
-        assert node.lease(session, 100, "q").executions == ()
-        node.start(leased.token, leased.executions[:1])
-        for _ in range(2):
-            node.release(leased.token, leased.executions[:4])
-        assert len(node.lease(session, 100, "q").executions) == refunded
+def test_a_release_refunds_each_unstarted_execution_once(node: Node, scope: int) -> None:
+    put(node, scope, NAMES[scope], rate_per_s=1, burst=6)
+    node.create(20, queue="q", tenant="t", handler="work")
+    node.fire()
+    session = node.open_session()
+    leased = node.lease(session, 100, "q")
+    assert node.lease(session, 100, "q").executions == ()
+    node.start(leased.token, leased.executions[:1])
+    for _ in range(2):
+        node.release(leased.token, leased.executions[:4])
+    assert len(node.lease(session, 100, "q").executions) == 3
 
 
 def test_a_refund_never_exceeds_the_burst(node: Node) -> None:

@@ -1,8 +1,7 @@
 """Applies commands in random order: no limit is exceeded, the counts stay correct, and replicas agree.
 
 A second machine runs next to the one under test, and is restarted constantly. It therefore has nothing throttled, no
-cached cursors, and freshly recounted leases. Both must lease the same, also where a lease compares only a few
-tenants, and at level 5.
+cached cursors, and freshly recounted leases. Both must lease the same, also where a lease compares only a few tenants.
 """
 
 import tempfile
@@ -14,9 +13,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.commands.lease import leasable_from_ms
-from raftsched.state.earlier.round_robin import keyed_lanes
 from raftsched.state.results import Leased
 from raftsched.state.scheduler import candidates
 from raftsched.store import keys
@@ -40,16 +37,15 @@ KEYS = st.sampled_from(
 
 
 class LimitsInAnyOrder(RuleBasedStateMachine):
-    level, spare_tenants = levels.HIGHEST, candidates.SPARE_TENANTS
+    spare_tenants = candidates.SPARE_TENANTS
 
     @initialize()
     def begin(self) -> None:
         self.patches = pytest.MonkeyPatch()
         self.patches.setattr(candidates, "SPARE_TENANTS", self.spare_tenants)
-        self.patches.setattr(keyed_lanes, "MOST_OPEN_SHARERS", 1)
         self.directory = tempfile.TemporaryDirectory()
-        self.node = Node(Path(self.directory.name) / "state", level=self.level)
-        self.cold = Node(Path(self.directory.name) / "cold", node_id=9, level=self.level)
+        self.node = Node(Path(self.directory.name) / "state")
+        self.cold = Node(Path(self.directory.name) / "cold", node_id=9)
         self.applied = 0
         self.blocks: list[Leased] = []
         # By scope and name: the concurrency limit; and the rate per 1,000 s, the burst, and the leases since, as (time,
@@ -84,7 +80,7 @@ class LimitsInAnyOrder(RuleBasedStateMachine):
             concurrency_key=name,
             concurrency_limit=limit,
             concurrency_rate=rate,
-            fifo=fifo and self.level >= levels.FIFO_JOBS,
+            fifo=fifo,
             payloads=[bytes(10)] * count,
         )
         self.node.fire()
@@ -241,12 +237,7 @@ class ManyLanesInAnyOrder(LimitsInAnyOrder):
     spare_tenants = 0
 
 
-class RoundRobinInAnyOrder(LimitsInAnyOrder):
-    level = levels.LEVEL_5
-
-
 LimitsInAnyOrder.TestCase.settings = settings(max_examples=examples(4, soak=35), stateful_step_count=30, deadline=None)
-ManyLanesInAnyOrder.TestCase.settings = RoundRobinInAnyOrder.TestCase.settings = LimitsInAnyOrder.TestCase.settings
+ManyLanesInAnyOrder.TestCase.settings = LimitsInAnyOrder.TestCase.settings
 test_limits_in_any_order = LimitsInAnyOrder.TestCase
 test_limits_of_many_lanes_in_any_order = ManyLanesInAnyOrder.TestCase
-test_limits_of_level_5_in_any_order = RoundRobinInAnyOrder.TestCase

@@ -1,8 +1,5 @@
 """The slots and slot pools of sessions are stored until the session ends."""
 
-from contextlib import closing
-from pathlib import Path
-
 import pytest
 
 from raftsched.inputs.validate import check_hello
@@ -45,10 +42,3 @@ def test_an_empty_pool_is_refused(node: Node, pool: SlotPool, field: str) -> Non
     with pytest.raises(ProtocolViolation) as refused:
         check_hello(Hello(worker="w", queues=[QUEUE], slot_pool=pool))
     assert refused.value.field == f"hello.slot_pool.{field}"
-
-
-def test_level_5_ignores_a_pool(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=5)
-    with closing(node.machine):
-        node.do(NameHandlers(session=node.open_session(), handlers=["p"], slot_pool=POOL))
-        assert not node.machine.occupancy.slot_pools

@@ -8,6 +8,7 @@ from raftsched.state.results import Done
 from raftsched.state.scheduler.queues import QueueStats
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support.machines import MINUTE_MS, QUEUE, START_MS, Node
+from tests.unit.state.support.sealed import SealedNode
 from tests.unit.state.support.workers import crash_with_all
 
 PAUSE, RESUME = command_pb2.PauseQueue(queue=QUEUE), command_pb2.ResumeQueue(queue=QUEUE)
@@ -102,19 +103,16 @@ def test_the_age_counts_from_a_rewind(node: Node) -> None:
     assert stats(node).oldest_ready_age_ms == 4_000
 
 
-def test_executions_of_level_1_have_an_age_too(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=1)
-    ready_for(node, 5_000)
-    node.refused(InvalidField, PAUSE)
-    restart(node)
-    ready_for(node, 2_000)
-    node.want(Done, command_pb2.SetLevel(level=2, release="0.2.0"))
-    ready_for(node, 1_000)
-    session = node.open_session()
-    for age_ms in (8_000, 3_000, 1_000, 0):
-        assert stats(node).oldest_ready_age_ms == age_ms
-        node.lease(session, 1)
-    node.machine.close()
+def test_executions_that_an_earlier_release_made_ready_have_an_age_too(tmp_path: Path) -> None:
+    old = SealedNode(tmp_path, 1)
+    ready_for(old, 5_000)
+    ready_for(old, 2_000)
+    with old.converted() as node:
+        ready_for(node, 1_000)
+        session = node.open_session()
+        for age_ms in (8_000, 3_000, 1_000, 0):
+            assert stats(node).oldest_ready_age_ms == age_ms
+            node.lease(session, 1)
 
 
 def test_rates_cover_the_last_minute(node: Node) -> None:

@@ -8,12 +8,12 @@ from unittest import mock
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.scheduler import candidates, reservations
 from raftsched.state.scheduler.shares import accounts
 from raftsched.v1.limit_pb2 import LIMIT_SCOPE_HANDLER, LIMIT_SCOPE_QUEUE, LIMIT_SCOPE_TENANT
 from tests.unit.state.support.limits import counts, delete, put
 from tests.unit.state.support.machines import QUEUE, Node, replayed
+from tests.unit.state.support.sealed import SealedNode
 from tests.unit.state.support.slots import Worker, add_backlog
 from tests.unit.state.support.workers import open_with, settings_of
 
@@ -242,19 +242,16 @@ def test_accounts_are_bounded_and_end_with_the_backlog(
     assert node.table("share_accounts") == []
 
 
-@pytest.mark.parametrize("node_level", [levels.LEVEL_3, levels.LEVEL_5])
-def test_leases_from_before_the_upgrade_count(node: Node, tmp_path: Path) -> None:
-    node.create(30, tenant="a")
-    node.fire()
-    node.lease(session := node.open_session(), 10)
-    node.create(30, tenant="b", concurrency_key="k", concurrency_limit=20)
-    node.fire()
-    for level in range(node.first_level, levels.FAIR_SHARES):
-        node.do(command_pb2.SetLevel(level=level + 1))
-    assert counts(node, node.lease(session, 14)) == {"a": 2, "b": 12}
-    other = replayed(node, tmp_path / "other", range(len(node.entries)))
-    assert (other.machine.digest, other.dump()) == (node.machine.digest, node.dump())
-    other.machine.close()
+@pytest.mark.parametrize("written_at_level", [3, 5])
+def test_leases_from_before_the_upgrade_count(tmp_path: Path, written_at_level: int) -> None:
+    old = SealedNode(tmp_path, written_at_level)
+    old.create(30, tenant="a")
+    old.fire()
+    old.lease(session := old.open_session(), 10)
+    old.create(30, tenant="b", concurrency_key="k", concurrency_limit=20)
+    old.fire()
+    with old.converted() as node:
+        assert counts(node, node.lease(session, 14)) == {"a": 2, "b": 12}
 
 
 def test_a_batch_with_a_tenant_for_each_job_delays_no_other_handler_if_its_jobs_end_together(node: Node) -> None:

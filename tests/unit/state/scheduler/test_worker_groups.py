@@ -21,7 +21,7 @@ from tests.unit.state.support.workers import crash, open_with, settings_of
 
 
 def refuse(node: Node, leased: Leased) -> None:
-    """Fails executions as a worker of 0.1.0 does that lacks their handler."""
+    """Fails executions as a worker does that has declared no handlers, and lacks theirs."""
     command = command_pb2.Fail()
     for execution in leased.executions:
         command.failures.add(token=leased.token, execution=execution, error_classes=[HANDLER_MISSING_CLASS])

@@ -33,6 +33,9 @@ class SealedNode(Node):
         assert type(result).__name__ == kind.__name__, result
         return result
 
+    def check(self) -> None:
+        """The invariants are those of the live rows, so only `converted` checks them."""
+
     def rise(self, level: int) -> None:
         releases = sealed_module("model.levels").RELEASE_OF_LEVEL
         for following in range(self.machine.level + 1, level + 1):

@@ -1,5 +1,6 @@
 """The journal makes an outcome final once the handler has gone past it, over retries, replays and the upgrade."""
 
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -30,14 +31,14 @@ from raftsched.v1.child_pb2 import WAIT_OUTCOME_DONE, WAIT_OUTCOME_SUSPEND, WAIT
 from tests.unit.state.support import remains
 from tests.unit.state.support.machines import Node
 from tests.unit.state.support.parents import Parent
+from tests.unit.state.support.sealed import SealedNode
 from tests.unit.state.support.updates import update
 
 DECLINED = {"message": "declined", "error_class": "CardError"}
-from_level_4 = pytest.mark.parametrize("node_level", [levels.LEVEL_4])
 
 
 class Flow(Parent):
-    """A parent that also runs steps. With `is_old`, it sends them as a worker of 0.4.0 does."""
+    """A parent that also runs steps. With `is_old`, it sends them without a StepCall."""
 
     is_old = False
 
@@ -95,10 +96,6 @@ class Flow(Parent):
         self.run_children(1, fail=True)
         self.check(through_spawn=1, **fields)
         return command_pb2.ReplayDeadLetters(executions=keys.pack_id(self.children()[0].execution_id))
-
-
-def upgrade(node: Node) -> None:
-    node.want(Done, command_pb2.SetLevel(level=levels.LEVEL_5, release="0.5.0"))
 
 
 def test_a_failed_step_runs_again_unless_its_run_has_begun_another_call(node: Node) -> None:
@@ -237,27 +234,25 @@ def test_a_replay_reopens_only_an_unhandled_timeout_and_a_retry_none(node: Node,
     assert flow.check(signal="paid", timeout_ms=100) == (WAIT_OUTCOME_TIMED_OUT if is_handled else WAIT_OUTCOME_SUSPEND)
 
 
-@pytest.mark.parametrize("node_level", [levels.FINISHED_SLEEPS - 1, levels.FINISHED_SLEEPS])
 @pytest.mark.parametrize("signal", ["raftsched.sleep", "raftsched.sleep/card"])
-def test_a_replay_repeats_a_finished_sleep_only_below_level_8(node: Node, node_level: int, signal: str) -> None:
-    flow, is_final = Flow(node), node_level == levels.FINISHED_SLEEPS
+def test_a_replay_does_not_repeat_a_finished_sleep(node: Node, signal: str) -> None:
+    flow = Flow(node)
     flow.suspend(signal=signal, timeout_ms=100)
     node.advance(100)
     flow.lease()
-    assert flow.check(signal=signal, timeout_ms=100) == (WAIT_OUTCOME_DONE if is_final else WAIT_OUTCOME_TIMED_OUT)
+    assert flow.check(signal=signal, timeout_ms=100) == WAIT_OUTCOME_DONE
     flow.die()
     flow.replay()
-    assert flow.check(signal=signal, timeout_ms=100) == (WAIT_OUTCOME_DONE if is_final else WAIT_OUTCOME_SUSPEND)
+    assert flow.check(signal=signal, timeout_ms=100) == WAIT_OUTCOME_DONE
 
 
-@pytest.mark.parametrize("node_level", [levels.STEPS_RETRIED_NOW - 1, levels.STEPS_RETRIED_NOW])
 @pytest.mark.parametrize("signal", ["raftsched.sleep", "raftsched.sleep/card", "paid/card"])
 @pytest.mark.parametrize("by_job", [False, True])
-def test_a_retry_ends_only_the_pause_of_a_step(node: Node, node_level: int, signal: str, by_job: bool) -> None:
+def test_a_retry_ends_only_the_pause_of_a_step(node: Node, signal: str, by_job: bool) -> None:
     flow = Flow(node)
     flow.suspend(signal=signal, timeout_ms=60_000)
     retry = command_pb2.RetryNow(job=1) if by_job else command_pb2.RetryNow(execution=1)
-    if node_level < levels.STEPS_RETRIED_NOW or signal != "raftsched.sleep/card":
+    if signal != "raftsched.sleep/card":
         node.refused(NoRetryWaiting, retry)
         return
     node.want(Retried, retry)
@@ -408,51 +403,59 @@ def test_only_a_small_spawn_has_its_results_in_the_journal(node: Node) -> None:
     assert (small.results, large.results) == (flow.children(spawn=1, with_results=True), [])
 
 
-@pytest.mark.parametrize("node_level", [levels.LEVEL_4, levels.LEVEL_5])
+@pytest.mark.parametrize("written_at_level", [4, levels.LOWEST])
 @pytest.mark.parametrize(
     ("payload", "afresh", "is_new"), [(b"17", False, False), (b"17", True, True), (b"71", False, True)]
 )
-def test_a_changed_payload_or_the_option_starts_afresh(node: Node, payload: bytes, afresh: bool, is_new: bool) -> None:
-    flow = Flow(node, payloads=[b"17"], every_ms=DAY_MS)
+def test_a_changed_payload_or_the_option_starts_afresh(
+    tmp_path: Path, written_at_level: int, payload: bytes, afresh: bool, is_new: bool
+) -> None:
+    flow = Flow(old := SealedNode(tmp_path, written_at_level), payloads=[b"17"], every_ms=DAY_MS)
     flow.step("fetch")
     flow.spawn(1)
     flow.signal("paid")
     flow.die()
-    upgrade(node)
-    node.want(JobChanged, update(node, flow.job, payload=payload))
-    dead_letter = flow.id
-    flow.replay(afresh=afresh)
-    assert counts_of(node.machine.view(), dead_letter).failed == is_new
-    assert (flow.step("fetch"), flow.spawn(2).count) == (is_new, 1 + is_new)
-    assert flow.check(signal="paid") == WAIT_OUTCOME_DONE
-    assert remains.check(node.machine, deletes=afresh) == {}
+    with old.converted() as node:
+        flow.node = node
+        node.want(JobChanged, update(node, flow.job, payload=payload))
+        dead_letter = flow.id
+        flow.replay(afresh=afresh)
+        assert counts_of(node.machine.view(), dead_letter).failed == is_new
+        assert (flow.step("fetch"), flow.spawn(2).count) == (is_new, 1 + is_new)
+        assert flow.check(signal="paid") == WAIT_OUTCOME_DONE
+        assert remains.check(node.machine, deletes=afresh) == {}
 
 
-@from_level_4
 @pytest.mark.parametrize("upgrades_during_the_run", [False, True])
-def test_a_parent_from_level_4_continues_with_its_records(node: Node, upgrades_during_the_run: bool) -> None:
-    flow = Flow(node)
+def test_a_parent_from_before_journals_continues_with_its_records(
+    tmp_path: Path, upgrades_during_the_run: bool
+) -> None:
+    def end_the_run() -> None:
+        flow.spawn(1)
+        flow.check(signal="early", timeout_ms=0)
+        flow.suspend(signal="paid", timeout_ms=1_000)
+
+    flow = Flow(old := SealedNode(tmp_path, 4))
     flow.step("reserve")
-    if upgrades_during_the_run:
-        upgrade(node)
-    flow.spawn(1)
-    flow.check(signal="early", timeout_ms=0)
-    flow.suspend(signal="paid", timeout_ms=1_000)
-    upgrade(node)
-    assert not flow.entries()
-    flow.signal("early")
-    node.advance(1_000)
-    flow.lease()
-    assert not flow.amend(patch="new")
-    assert (flow.step("reserve"), flow.spawn(5).count) == (False, 1)
-    assert flow.check(signal="early") == flow.check(signal="paid", timeout_ms=1_000) == WAIT_OUTCOME_TIMED_OUT
-    assert flow.outcomes() == "DONE DONE handled TIMED_OUT"
-    assert Flow(node).amend(patch="new")
+    if not upgrades_during_the_run:
+        end_the_run()
+    with old.converted() as node:
+        flow.node = node
+        if upgrades_during_the_run:
+            end_the_run()
+        assert not flow.entries()
+        flow.signal("early")
+        node.advance(1_000)
+        flow.lease()
+        assert not flow.amend(patch="new")
+        assert (flow.step("reserve"), flow.spawn(5).count) == (False, 1)
+        assert flow.check(signal="early") == flow.check(signal="paid", timeout_ms=1_000) == WAIT_OUTCOME_TIMED_OUT
+        assert flow.outcomes() == "DONE DONE handled TIMED_OUT"
+        assert Flow(node).amend(patch="new")
 
 
-@pytest.mark.parametrize(("node_level", "limit"), [(levels.LEVEL_7, 1 << 16), (levels.LEVEL_8, 1 << 20)])
-def test_the_level_decides_how_large_a_result_may_be(node: Node, limit: int) -> None:
-    flow = Flow(node)
+def test_a_result_may_have_one_mebibyte(node: Node) -> None:
+    flow, limit = Flow(node), 1 << 20
     node.want(KeyClaimed, flow.claim("a"))
     completion = flow.completion("a")
     completion.result = bytes(limit + 1)
@@ -536,11 +539,3 @@ def test_a_replay_reads_only_the_end_of_a_journal(
     for from_entry in ("reserve", "card", "@3", "unknown"):
         assert "must be within" in str(node.want(Rejected, replay_from(flow, from_entry)).error)
     node.want(Replayed, replay_from(flow, "undo"))
-
-
-@pytest.mark.parametrize("node_level", [levels.REPLAYS_FROM_ENTRY - 1])
-def test_an_earlier_level_forgets_nothing(node: Node) -> None:
-    flow = tried_twice(node)
-    node.want(Replayed, replay_from(flow, "card"))
-    flow.lease()
-    assert len(flow.entries()) == 5

@@ -1,5 +1,7 @@
 """A signal is set once, is kept, and ends the wait for its name."""
 
+from pathlib import Path
+
 import pytest
 
 from raftsched.internal.v1 import command_pb2
@@ -12,6 +14,7 @@ from raftsched.v1.child_pb2 import WAIT_OUTCOME_DONE, WAIT_OUTCOME_SUSPEND
 from tests.unit.state.support import remains
 from tests.unit.state.support.machines import SNOOZED, Node, cancel_command
 from tests.unit.state.support.parents import Parent
+from tests.unit.state.support.sealed import SealedNode
 from tests.unit.state.support.updates import update
 
 
@@ -82,29 +85,33 @@ def approve(parent: Parent, value: bytes = b"") -> command_pb2.SignalJob:
     return command_pb2.SignalJob(job=parent.job, signal="ok", value=value)
 
 
-@pytest.mark.parametrize("node_level", [levels.LEVEL_5, levels.LEVEL_6])
+@pytest.mark.parametrize("written_at_level", [5, levels.LOWEST])
 @pytest.mark.parametrize("change", ["none", "strict", "payload", "update"])
-def test_a_triggered_run_shares_signals_only_with_an_equal_payload_and_a_warning(node: Node, change: str) -> None:
-    parent = Parent(node, payloads=[b"1"])
-    node.do(approve(parent))
+def test_a_triggered_run_shares_signals_only_with_an_equal_payload_and_a_warning(
+    tmp_path: Path, written_at_level: int, change: str
+) -> None:
+    old = SealedNode(tmp_path, written_at_level)
+    parent = Parent(old, payloads=[b"1"])
+    old.do(approve(parent))
     parent.check(signal="ok")
     parent.finish()
-    node.do(command_pb2.SetLevel(level=levels.LEVEL_6, release="0.6.0"))
-    if change == "update":
-        node.do(update(node, parent.job, payload=b"999"))
-    node.do(command_pb2.TriggerJob(job=parent.job, payload=b"999" if change == "payload" else None))
-    parent.lease()
-    node.fail(parent.token, [parent.id], permanent=True)
-    node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_id(parent.id)))
-    parent.lease()
-    if change != "none":
-        parent.suspend(signal="ok", strict=change == "strict")
-        assert [node.do(approve(parent)).existed for _ in range(2)] == [False, True]
-        node.refused(SignalConflict, approve(parent, b"other"))
+    with old.converted() as node:
+        parent.node = node
+        if change == "update":
+            node.do(update(node, parent.job, payload=b"999"))
+        node.do(command_pb2.TriggerJob(job=parent.job, payload=b"999" if change == "payload" else None))
         parent.lease()
-    assert parent.check(signal="ok", strict=change == "strict") == WAIT_OUTCOME_DONE
-    assert bool(warning(parent)) == (change == "none")
-    assert remains.check(node.machine, deletes=True) == {}
+        node.fail(parent.token, [parent.id], permanent=True)
+        node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_id(parent.id)))
+        parent.lease()
+        if change != "none":
+            parent.suspend(signal="ok", strict=change == "strict")
+            assert [node.do(approve(parent)).existed for _ in range(2)] == [False, True]
+            node.refused(SignalConflict, approve(parent, b"other"))
+            parent.lease()
+        assert parent.check(signal="ok", strict=change == "strict") == WAIT_OUTCOME_DONE
+        assert bool(warning(parent)) == (change == "none")
+        assert remains.check(node.machine, deletes=True) == {}
 
 
 def test_a_signal_to_a_job_goes_to_its_scheduled_run_and_is_refused_among_triggered_ones(node: Node) -> None:

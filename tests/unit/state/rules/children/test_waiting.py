@@ -1,5 +1,7 @@
 """A wait ends with its children or its timeout, and costs the execution nothing."""
 
+from pathlib import Path
+
 import pytest
 
 from raftsched.model import limits
@@ -14,6 +16,7 @@ from raftsched.v1.child_pb2 import (
 )
 from tests.unit.state.support.machines import ALL_SHARDS, MINUTE_MS, PENDING, SNOOZED, SUCCEEDED, Node, cancel_command
 from tests.unit.state.support.parents import Parent
+from tests.unit.state.support.sealed import SealedNode
 
 
 def test_the_last_child_wakes_its_parent(node: Node) -> None:
@@ -79,10 +82,19 @@ def test_a_timeout_counts_from_the_first_check_and_is_remembered(node: Node) -> 
     assert parent.check(repeat=1) == WAIT_OUTCOME_DONE
 
 
-@pytest.mark.parametrize(("node_level", "limit"), [(4, "TIMED_OUT_WAITS_MAX"), (5, "JOURNAL_MAX_ENTRIES")])
-def test_odd_waits_and_too_many_are_refused(node: Node, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
-    monkeypatch.setattr(limits, limit, 1)
-    parent = Parent(node)
+def test_odd_waits_and_too_many_are_refused(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "JOURNAL_MAX_ENTRIES", 1)
+    assert_odd_waits_and_a_second_are_refused(node, Parent(node))
+
+
+def test_a_lease_without_a_journal_has_a_limit_on_timeouts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "TIMED_OUT_WAITS_MAX", 1)
+    parent = Parent(old := SealedNode(tmp_path, 4))
+    with old.converted() as parent.node:
+        assert_odd_waits_and_a_second_are_refused(parent.node, parent)
+
+
+def assert_odd_waits_and_a_second_are_refused(node: Node, parent: Parent) -> None:
     assert parent.check(signal="a", timeout_ms=0) == WAIT_OUTCOME_TIMED_OUT
     node.refused(InvalidField, parent.wait(signal="b", timeout_ms=0))
     node.refused(InvalidField, parent.wait(signal="b", fail_fast=True))

@@ -5,7 +5,6 @@ from typing import Any
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.jitter import mix64
 from raftsched.model.limits import HOUR_MS
 from raftsched.model.retry import LAST_ATTEMPT_CLASS
@@ -24,7 +23,6 @@ def eject(fleet: Fleet, **settings: Any) -> Worker:
     return broken
 
 
-@pytest.mark.parametrize("node_level", [levels.LEVEL_6, levels.HIGHEST])
 @pytest.mark.parametrize(("healthy", "broken", "nodes", "tenants"), [(2, 1, 1, 1), (2, 2, 3, 1), (1, 1, 1, 200)])
 def test_broken_workers_get_only_probes_and_slow_nobody(
     fleet: Fleet, healthy: int, broken: int, nodes: int, tenants: int

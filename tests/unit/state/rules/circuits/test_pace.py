@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import circuit_settings, levels
+from raftsched.model import circuit_settings
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import HOUR_MS
 from raftsched.model.retry import CHILD_FAILED_CLASS
@@ -328,16 +328,14 @@ def test_snoozes_from_before_the_pace_admit_no_probes(fleet: Fleet) -> None:
     assert (len(snoozes.failures), fleet.run(1)) == (20, 1)
 
 
-# Nodes of 0.6.0 give every probe to the first lease, so a cluster at their level must do the same.
-@pytest.mark.parametrize(("node_level", "is_shared"), [(levels.LEVEL_6, False), (levels.HIGHEST, True)])
-def test_queues_with_their_own_workers_share_the_probes_on_any_nodes(fleet: Fleet, is_shared: bool) -> None:
+def test_queues_with_their_own_workers_share_the_probes_on_any_nodes(fleet: Fleet) -> None:
     fleet.nodes = 3
     fleet.add(slots=20, queues=["bulk"]), fleet.add(queues=["web"])
     fleet.send(500, "bad", queue="bulk")
     fleet.run(5, lambda: fleet.open)
     fleet.send(10, "bad", queue="web")
     fleet.run(6)
-    assert bool(fleet.starts_on(fleet.workers[1])) == is_shared
+    assert fleet.starts_on(fleet.workers[1])
 
 
 def test_probes_go_on_when_the_workers_of_another_queue_have_died(fleet: Fleet) -> None:

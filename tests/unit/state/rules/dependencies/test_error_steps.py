@@ -1,14 +1,9 @@
-"""What error steps store, how they count a missed start deadline, and the level that they need."""
-
-from pathlib import Path
+"""What error steps store, and how they count a missed start deadline."""
 
 import pytest
 
-from raftsched.inputs.setting_table import level_refusal
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
-from raftsched.model.errors import InvalidField, NodeTooOld
-from tests.unit.state.support.graphs import ANY_FAILED, NONE_FAILED, Graph, graph_command
+from tests.unit.state.support.graphs import ANY_FAILED, NONE_FAILED, Graph
 from tests.unit.state.support.machines import MINUTE_MS, Node
 
 
@@ -33,20 +28,10 @@ def test_healthy_ticks_leave_no_instances(node: Node) -> None:
     assert (len(sizes), world.fired(report), len(node.skipped(report))) == (1, 0, 4)
 
 
-def test_an_error_step_needs_level_4(tmp_path: Path) -> None:
-    node, command = Node(tmp_path, level=levels.LEVEL_3), graph_command([[], [0]], rules={1: ANY_FAILED})
-    assert isinstance(level_refusal(command_pb2.Command(create_jobs=command), levels.LEVEL_3), NodeTooOld)
-    assert isinstance(node.do(command).error, InvalidField)
-    node.store.close()
-
-
-@pytest.mark.parametrize("node_level", [levels.LEVEL_4, levels.LEVEL_5])
 @pytest.mark.parametrize("every_ms", [0, MINUTE_MS])
 @pytest.mark.parametrize("has_fired", [False, True])
-def test_a_missed_start_deadline_is_a_failure_only_for_error_steps(
-    node: Node, node_level: int, every_ms: int, has_fired: bool
-) -> None:
-    world, counts = Graph(node), node_level >= levels.LEVEL_5
+def test_a_missed_start_deadline_is_a_failure_only_for_error_steps(node: Node, every_ms: int, has_fired: bool) -> None:
+    world = Graph(node)
     load = node.create(every_ms=every_ms, start_deadline_ms=1_000)
     downstreams = {"outside": {0: load, 1: load}, "rules": {0: ANY_FAILED, 1: NONE_FAILED}}
     report, mail = world.create([[], []], **downstreams)
@@ -55,8 +40,8 @@ def test_a_missed_start_deadline_is_a_failure_only_for_error_steps(
     node.advance(2_000)
     node.fire()
     node.tick()
-    assert (world.fired(report), world.fired(mail)) == (counts, has_fired or not every_ms)
+    assert (world.fired(report), world.fired(mail)) == (1, has_fired or not every_ms)
     errors = [one.error for _, found in node.lease(world.session).upstreams for one in found if one.error]
-    assert errors == ["missed its start deadline"] * counts
+    assert errors == ["missed its start deadline"]
     if not every_ms:
-        assert [*map(world.fired, world.create([[], []], **downstreams))] == [counts, 1]
+        assert [*map(world.fired, world.create([[], []], **downstreams))] == [1, 1]

@@ -3,7 +3,6 @@
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.results import Rejected
 from raftsched.state.rules.dependencies import instances, work_queue
 from raftsched.store import keys
@@ -34,9 +33,8 @@ def test_ending_a_job_behind_a_failure_starts_nothing(
     assert len(node.skipped(deploy)) == 1 if every_ms else world.state(deploy) == UPSTREAM_FAILED
 
 
-@pytest.mark.parametrize("node_level", [levels.LEVEL_4, levels.LEVEL_5])
 @pytest.mark.parametrize("cancels_replay", [False, True])
-def test_a_new_downstream_sees_the_failure_behind_a_cancel(node: Node, node_level: int, cancels_replay: bool) -> None:
+def test_a_new_downstream_sees_the_failure_behind_a_cancel(node: Node, cancels_replay: bool) -> None:
     world = Graph(node)
     test, build = world.create([[], [0]])
     dead_letter = world.finish(test, fail=True)
@@ -44,7 +42,7 @@ def test_a_new_downstream_sees_the_failure_behind_a_cancel(node: Node, node_leve
         node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_id(dead_letter)))
     node.do(cancel_command(upstream := test if cancels_replay else build))
     (deploy,) = world.create([[]], outside={0: [upstream]}, rules={0: NONE_FAILED})
-    assert world.fired(deploy) == (node_level < levels.LEVEL_5)
+    assert not world.fired(deploy)
 
 
 def test_a_job_that_a_replay_has_revived_is_skipped_by_its_cancel(node: Node) -> None:

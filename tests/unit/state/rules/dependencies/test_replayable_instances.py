@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.dag import Rule
+from raftsched.node.conversion.archive import sealed_module
 from raftsched.state.rules.dependencies import instances, kept_instances, work_queue
 from raftsched.state.rules.replacement import upstream_successors
 from raftsched.store import id_columns, keys
@@ -19,6 +19,7 @@ from tests.soak import seeds
 from tests.unit.state.support import retention
 from tests.unit.state.support.graphs import ALL_SUCCESS, NONE_FAILED, Graph
 from tests.unit.state.support.machines import DEAD_LETTER, MINUTE_MS, Node, replayed
+from tests.unit.state.support.sealed import SealedNode
 from tests.unit.state.support.series import kept, next_minute, pause, recurring, skipped, tick
 
 BOUND, TICKS = 3, 8
@@ -260,17 +261,19 @@ def test_results_stay_while_the_replay_of_a_one_off_reaches_the_instances(world:
     assert set(results) <= set(retention.kept(world.node))
 
 
-def test_instances_from_level_2_get_their_places(tmp_path: Path) -> None:
-    world = Graph(Node(tmp_path, level=levels.LEVEL_2))
-    with closing(world.node.machine):
-        root, below = chain(world, 2)
-        tick(world, root)
-        (passed,) = world.take()[below]
-        token = world.held.pop(passed)
-        dead = [passed, *outage(world, [root], below)[1 - BOUND :]]
-        world.node.fail(token, [passed])
+def test_instances_that_an_earlier_release_wrote_get_their_places(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sealed_module("state.rules.dependencies.kept_instances"), "KEPT_INSTANCES_MAX", BOUND)
+    world = Graph(old := SealedNode(tmp_path, 2))
+    root, below = chain(world, 2)
+    tick(world, root)
+    (passed,) = world.take()[below]
+    token = world.held.pop(passed)
+    dead = [passed, *outage(world, [root], below)[1 - BOUND :]]
+    old.fail(token, [passed])
+    with old.converted() as world.node:
         assert kept(world, below) == BOUND
-        world.node.do(command_pb2.SetLevel(level=levels.LEVEL_3, release=levels.RELEASE_OF_LEVEL[levels.LEVEL_3]))
         outage(world, [root], below)
         assert aside(world, below) == TICKS
         discard(world, dead)

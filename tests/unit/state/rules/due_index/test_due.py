@@ -9,30 +9,31 @@ from raftsched.state.results import Fired
 from raftsched.state.rules import row_budget
 from raftsched.store import keys
 from tests.unit.state.support.machines import ALL_SHARDS, MINUTE_MS, START_MS, Node
+from tests.unit.state.support.sealed import SealedNode
 
 
-def test_a_backlog_of_level_3_fires_in_order_right_after_the_level_rises(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=3)
-    failed = node.run(node.open_session(ttl_ms=3_600_000), 40)
-    node.fail(failed.token, failed.executions)
-    node.create(150, every_ms=MINUTE_MS, jitter_ms=2_000)
-    plain = node.create(150, due_ms=START_MS + 1_500)
-    node.advance(2_000)
+def test_a_backlog_in_the_due_rows_of_an_earlier_release_fires_in_order(tmp_path: Path) -> None:
+    old = SealedNode(tmp_path, 3)
+    failed = old.run(old.open_session(ttl_ms=3_600_000), 40)
+    old.fail(failed.token, failed.executions)
+    old.create(150, every_ms=MINUTE_MS, jitter_ms=2_000)
+    plain = old.create(150, due_ms=START_MS + 1_500)
+    old.advance(2_000)
     fire = command_pb2.Fire(shards=ALL_SHARDS, limit=50)
-    node.want(Fired, fire)
-    node.do(command_pb2.SetLevel(level=4))
-    node.do(command_pb2.CancelJob(job=plain[70]))
+    old.want(Fired, fire)
+    with old.converted() as node:
+        node.do(command_pb2.CancelJob(job=plain[70]))
 
-    def overdue() -> list[bytes]:
-        return sorted(key[keys.DUE_MS.start :] for key, _ in node.table("due") if keys.due_ms_of(key) <= node.now_ms)
+        def overdue() -> list[bytes]:
+            return sorted(
+                key[keys.DUE_MS.start :] for key, _ in node.table("due") if keys.due_ms_of(key) <= node.now_ms
+            )
 
-    assert len(overdue()) == 340 - 50 - 1
-    while before := overdue():
-        assert node.want(Fired, fire).more == (len(before) > 50)
-        assert overdue() == before[50:]
-    assert node.machine.ready_by_queue["default"] == 340 - 1
-    node.check()
-    node.machine.close()
+        assert len(overdue()) == 340 - 50 - 1
+        while before := overdue():
+            assert node.want(Fired, fire).more == (len(before) > 50)
+            assert overdue() == before[50:]
+        assert node.machine.ready_by_queue["default"] == 340 - 1
 
 
 @pytest.mark.suite("long")

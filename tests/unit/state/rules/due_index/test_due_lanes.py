@@ -72,7 +72,6 @@ def test_a_scan_reports_the_lanes_of_all_shards_in_firing_order(node: Node) -> N
     assert node.machine.scan_due(ALL_SHARDS, cut.following, START_MS + 10, 104).keys_except(()) == second[4:]
 
 
-@pytest.mark.parametrize("node_level", [3, 4])
 @pytest.mark.parametrize("by_namespace", [False, True])
 def test_a_scan_names_lanes_as_the_ready_queue_does(
     node: Node, monkeypatch: pytest.MonkeyPatch, by_namespace: bool

@@ -1,10 +1,6 @@
-from contextlib import closing
-from pathlib import Path
-
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField, LeaseOver
 from raftsched.model.limits import HOUR_MS, MINUTE_MS, STOP_WAIT_MAX_MS
 from raftsched.model.retry import OUTCOME_UNKNOWN_CLASS, SHUTDOWN_CLASS
@@ -253,18 +249,10 @@ def test_a_rewind_of_the_clock_shortens_an_absence_to_its_grace_time(node: Node)
     assert node.machine.sessions[session].deadline_ms == node.now_ms + TTL_MS + HOUR_MS
 
 
-def test_level_5_knows_no_claims_of_attempts_and_its_sessions_declare_them_after_the_rise(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=levels.LEVEL_5)
-    with closing(node.machine):
-        session = node.open_session(claims_starts=True)
-        heartbeat = command_pb2.Renew(sessions=[command_pb2.RenewSession(session=session, claims_starts=True)])
-        node.do(heartbeat)
-        assert not node.machine.sessions[session].claims_starts
-        leased = node.run(session)
-        node.refused(InvalidField, start_claim(leased.token, leased.executions[0]))
-
-        node.do(command_pb2.SetLevel(level=levels.LEVEL_6, release="0.6.0"))
-        node.do(heartbeat)
-        unclaimed = node.run(session, at_most_once=True)
-        tick_at(node, node.now_ms + TTL_MS)
-        assert (states(node, unclaimed.executions), node.effects.sessions_ended) == (["PENDING"], [session])
+def test_a_session_can_declare_its_claims_in_a_heartbeat(node: Node) -> None:
+    session = node.open_session()
+    assert not node.machine.sessions[session].claims_starts
+    node.do(command_pb2.Renew(sessions=[command_pb2.RenewSession(session=session, claims_starts=True)]))
+    unclaimed = node.run(session, at_most_once=True)
+    tick_at(node, node.now_ms + TTL_MS)
+    assert (states(node, unclaimed.executions), node.effects.sessions_ended) == (["PENDING"], [session])

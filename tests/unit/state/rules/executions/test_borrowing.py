@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.results import Leased
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
@@ -46,11 +45,8 @@ def behind_child(node: Node, **settings: Any) -> tuple[Parent, Leased]:
     return parent, child
 
 
-@pytest.mark.parametrize("node_level", [levels.LEVEL_4, levels.LEVEL_5])
 @pytest.mark.parametrize("limit", ["TENANT acme", "TENANT *", "QUEUE default", "HANDLER h", ""])
-def test_only_the_parent_passes_a_limit_that_its_child_fills_but_never_a_key(
-    node: Node, node_level: int, limit: str
-) -> None:
+def test_only_the_parent_passes_a_limit_that_its_child_fills_but_never_a_key(node: Node, limit: str) -> None:
     settings = {"tenant": "acme"} if limit else KEY
     if limit:
         scope, name = limit.split()
@@ -66,7 +62,7 @@ def test_only_the_parent_passes_a_limit_that_its_child_fills_but_never_a_key(
     node.check()
     node.machine.commit()
     node.reopen()
-    assert [*lease(parent).executions] == [parent.id] * (node_level >= levels.LEVEL_5 and settings != KEY)
+    assert [*lease(parent).executions] == [parent.id] * (settings != KEY)
     assert not lease(parent).executions
 
 

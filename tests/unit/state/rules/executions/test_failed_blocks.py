@@ -1,4 +1,4 @@
-"""The fast path for failures gives the same result as the reference path, at a much lower cost."""
+"""Failures that are reported in blocks have the same result as those listed singly, and cost little."""
 
 import random
 from collections.abc import Sequence
@@ -8,9 +8,8 @@ from typing import Any
 
 import pytest
 
-from raftsched.dispatch.earlier.reports import REPORTS
+from raftsched.dispatch.worker_messages import fail_command, fail_commands
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.retry import RUN_TIMEOUT_CLASS
 from raftsched.state.queries.cluster import kept
@@ -21,7 +20,7 @@ from raftsched.store import id_columns, keys
 from raftsched.v1 import execution_pb2, worker_pb2
 from tests.soak import seeds
 from tests.unit.state.support.costs import PAGE_BYTES, count_calls, written_bytes
-from tests.unit.state.support.machines import LEASED, SUCCEEDED, Node, create_command, profile
+from tests.unit.state.support.machines import SUCCEEDED, Node, create_command, profile
 
 FRAMES = '  File "/srv/billing/invoices.py", line 28, in send\n    result = service.post(invoice)\n' * 3
 POLICIES = (
@@ -52,21 +51,20 @@ def report(node: Node, token: int, executions: Sequence[int], **kind: Any) -> wo
     return message
 
 
-def send(node: Node, message: worker_pb2.Fail, level: int = levels.LEVEL_2) -> list[int]:
-    """Applies a worker's Fail message, and returns the stale executions. At level 1 it uses the reference path."""
-    return sorted(
-        one for command, _ in REPORTS[level].fail_commands(message) for one in node.want(Acknowledged, command).stale
-    )
+def send(node: Node, message: worker_pb2.Fail, *, singly: bool = False) -> list[int]:
+    """Applies a worker's Fail message, and returns the stale executions."""
+    commands = [fail_command(message)] if singly else fail_commands(message)
+    return sorted(one for command, _ in commands for one in node.want(Acknowledged, command).stale)
 
 
 def visible(node: Node) -> list[object]:
     view = node.machine.view()
     records = [get_execution(view, keys.unpack_id(key)) for key, _ in node.table("executions")]
-    tables = [node.table(name) for name in ("due", "ready", "leases", "dead_letters", "census")]  # released name
+    tables = [node.table(name) for name in ("due", "ready_blocks", "leases", "dead_letters", "census")]  # released name
     return [*[(record, attempts_of(view, record)) for record in records if record], *tables, kept(view)]
 
 
-def history(node: Node, seed: int, level: int) -> list[object]:
+def history(node: Node, seed: int, *, singly: bool) -> list[object]:
     chance, seen = random.Random(seed), []
     session = node.open_session(ttl_ms=3_600_000)
     for _ in range(3):
@@ -85,7 +83,7 @@ def history(node: Node, seed: int, level: int) -> list[object]:
         message = report(node, leased.token, chance.sample(leased_ids[:cut], cut), **chance.choice(KINDS))
         message.MergeFrom(report(node, leased.token, [*leased_ids[cut:], 9_999], **chance.choice(KINDS)))
         node.advance(chance.choice((1, 5, 5, 5, 5, 31_000)))
-        seen += [send(node, message, level), send(node, message, level)]
+        seen += [send(node, message, singly=singly), send(node, message, singly=singly)]
         node.do(command_pb2.CancelExecution(execution=chance.randint(1, 60)))
         seen += visible(node)
         node.advance(chance.choice((800, 4_000)))
@@ -94,14 +92,12 @@ def history(node: Node, seed: int, level: int) -> list[object]:
     return seen + visible(node)
 
 
-@pytest.mark.parametrize("node_level", [levels.LEVEL_3])
 @pytest.mark.parametrize("seed", seeds(1, 6))
 def test_blocks_end_as_single_failures_do(node: Node, tmp_path: Path, seed: int) -> None:
-    singly = Node(tmp_path / "singly", level=levels.LEVEL_3)
+    singly = Node(tmp_path / "singly")
     with closing(singly.machine):
-        assert history(node, seed, levels.LEVEL_2) == history(singly, seed, 1)
+        assert history(node, seed, singly=False) == history(singly, seed, singly=True)
         assert sum(map(len, node.entries)) < sum(map(len, singly.entries)), "some came in blocks"
-        assert not singly.table("shared_attempts")
 
 
 def test_shared_attempts_show_the_newest_ten_and_are_deleted_with_their_executions(node: Node) -> None:
@@ -148,17 +144,9 @@ def test_unrelated_errors_get_separate_rows(node: Node) -> None:
 )
 def test_a_malformed_block_changes_nothing(node: Node, field: str, value: object) -> None:
     leased = node.run(node.open_session(), 2)
-    ((command, _),) = REPORTS[levels.LEVEL_2].fail_commands(report(node, leased.token, leased.executions))
+    ((command, _),) = fail_commands(report(node, leased.token, leased.executions))
     setattr(command.fail.blocks[0], field, value)
     assert node.refused(InvalidField, command).field == f"blocks[0].{field}"
-
-
-def test_level_1_ignores_blocks_as_the_first_release_does(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=1)
-    with closing(node.machine):
-        leased = node.run(node.open_session())
-        send(node, report(node, leased.token, leased.executions))
-        assert node.state_of(1) == LEASED
 
 
 @pytest.mark.suite("long")

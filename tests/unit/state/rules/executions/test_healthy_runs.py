@@ -6,7 +6,6 @@ from itertools import count, cycle, repeat
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.limits import MAX_LOST_LEASES, MAX_LOST_LEASES_IN_ALL
 from raftsched.model.losses import HEALTHY_RUN_MS, Losses, LostAttempt
 from raftsched.model.suspicion import ALONE, is_suspect
@@ -61,9 +60,8 @@ def test_a_poison_job_is_isolated_and_caught(node: Node, run_ms: int, reports: l
 
 
 @pytest.mark.suite("long")
-@pytest.mark.parametrize(("node_level", "crashes"), [(levels.LEVEL_5, 5), (levels.HIGHEST, MAX_LOST_LEASES_IN_ALL)])
-def test_progress_that_always_looks_new_has_a_bound(node: Node, crashes: int) -> None:
-    assert kill_workers(node, zip(repeat(100), count())) == crashes
+def test_progress_that_always_looks_new_has_a_bound(node: Node) -> None:
+    assert kill_workers(node, zip(repeat(100), count())) == MAX_LOST_LEASES_IN_ALL
 
 
 def test_a_longer_journal_is_progress() -> None:

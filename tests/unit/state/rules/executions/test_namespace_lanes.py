@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.results import Acknowledged, Leased, SessionOpened
 from raftsched.store import keys
 from raftsched.v1 import worker_pb2
@@ -54,26 +53,17 @@ def test_two_namespaces_share_a_queue_and_a_handler(node: Node, count: int, sett
 
 
 @pytest.mark.parametrize("count", [6, 60])
-@pytest.mark.parametrize("node_level", [levels.LEVEL_3])
-def test_an_existing_backlog_moves_to_its_namespace_lanes_in_steps(node: Node, count: int) -> None:
+def test_a_backlog_from_before_the_first_restricted_session_is_leased_by_namespace(node: Node, count: int) -> None:
     fire_alternating(node, count)
     shop = session_of(node, "shop")
-    assert not node.lease(shop).executions
-    node.tick(2)
     node.do(command_pb2.CancelJob(job=1))
     node.do(command_pb2.CancelJob(job=5))
-    node.machine.commit()
-    node.reopen()
-    while node.machine.next_deadline_ms() == node.now_ms:
-        node.tick(7)
-        node.check()
     assert namespaces(node, node.lease(shop)) == ["shop"] * (count // 2 - 2)
     assert namespaces(node, node.lease(node.open_session())) == ["bank"] * (count // 2)
 
 
 @pytest.mark.parametrize("count", [6, 60])
-@pytest.mark.parametrize("node_level", [levels.LEVEL_3])
-def test_a_backlog_keeps_its_age_and_is_not_counted_again_when_it_moves(node: Node, count: int) -> None:
+def test_a_backlog_keeps_its_age_and_is_not_counted_again_when_lanes_are_split(node: Node, count: int) -> None:
     def figures() -> tuple[int, list[float]]:
         queues = node.machine.queues
         return queues.ready_since_ms[QUEUE], queues.rates(QUEUE, node.now_ms)

@@ -1,6 +1,5 @@
 """An attempt keeps both ends of its output within bounds, and checkpoints never outlive what supersedes them."""
 
-from contextlib import closing
 from itertools import permutations
 from pathlib import Path
 
@@ -8,10 +7,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftsched.dispatch.earlier.reports import REPORTS
 from raftsched.dispatch.worker_messages import note_commands
-from raftsched.internal.v1.command_pb2 import CloseSession, Evict, KeepNotes, RetryNow, SetLevel
-from raftsched.model import levels, limits
+from raftsched.internal.v1.command_pb2 import CloseSession, Evict, KeepNotes, RetryNow
+from raftsched.model import limits
 from raftsched.model.errors import ProtocolViolation, ResultRemoved
 from raftsched.state.queries.executions import get_execution, get_result, output_of
 from raftsched.state.queries.history_survey import HistorySurvey
@@ -20,6 +18,7 @@ from raftsched.store.executions.output_rows import TRUNCATION_NOTICE
 from raftsched.v1.worker_pb2 import OUTPUT_KIND_CHECKPOINT, OUTPUT_KIND_DISCARD, OUTPUT_KIND_FINAL, Note, OutputKind
 from tests.unit.state.support.machines import Node, ack_command
 from tests.unit.state.support.parents import CHILDREN, Parent
+from tests.unit.state.support.sealed import SealedNode
 
 MIB = limits.LONG_OUTPUT_MAX_BYTES
 LONG = "a line with é\n" * (MIB // 16)
@@ -142,23 +141,22 @@ def test_the_size_budget_removes_a_shared_result_only_if_it_is_large(node: Node)
     assert get_result(node.machine.view(), 2)[0] == END[-3_000:]
 
 
-def test_results_are_shared_from_level_7_on_and_survive_a_restart(tmp_path: Path) -> None:
+def test_results_are_shared_beside_the_whole_ones_of_an_earlier_release_and_survive_a_restart(tmp_path: Path) -> None:
     def stored_bytes() -> int:
         return sum(len(piece) for _, piece in node.table("execution_values"))
 
-    node = Node(tmp_path, level=levels.SHARED_RESULTS - 1)
-    token = node.run(node.open_session(), 3).token
-    succeed(node, token, LONG, END, 1)
-    assert (before := stored_bytes()) > len(END)
-    # The second output arrives before the rise, and its result after it.
-    send(node, token, OUTPUT_KIND_FINAL, LONG, 2)
-    node.do(SetLevel(level=levels.SHARED_RESULTS))
-    for execution in (2, 3):
-        succeed(node, token, LONG, END, execution)
-    assert stored_bytes() < before + 200
-    node.machine.commit()
-    node.reopen()
-    with closing(node.machine):
+    old = SealedNode(tmp_path, 6)
+    token = old.run(old.open_session(), 3).token
+    succeed(old, token, LONG, END, 1)
+    # The second output arrives before the upgrade, and its result after it.
+    send(old, token, OUTPUT_KIND_FINAL, LONG, 2)
+    with old.converted() as node:
+        assert (before := stored_bytes()) > len(END)
+        for execution in (2, 3):
+            succeed(node, token, LONG, END, execution)
+        assert stored_bytes() < before + 200
+        node.machine.commit()
+        node.reopen()
         assert [get_result(node.machine.view(), execution) for execution in (1, 2, 3)] == [(END, 0)] * 3
 
 
@@ -189,16 +187,8 @@ def test_long_notes_get_commands_of_their_own_and_impossible_ones_are_refused() 
         note_commands([Note(output=LONG * 2, omitted_bytes=2**64 - 1, output_kind=OUTPUT_KIND_FINAL)], "notes")
 
 
-def test_below_level_6_only_the_plain_tail_is_stored(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=levels.LEVEL_5)
-    try:
-        token = node.run(node.open_session(), 1).token
-        note = Note(token=token, execution_id=1, output_head="a", output="b", output_kind=OUTPUT_KIND_FINAL)
-        node.do(KeepNotes(notes=[note]))
-        assert [row for _, row in node.table("outputs")] == [b"b"]
-        checkpoint = Note(token=token, execution_id=1, output="c", output_kind=OUTPUT_KIND_CHECKPOINT)
-        ((command, _),) = REPORTS[levels.LEVEL_5].note_commands([note, checkpoint], "notes")
-        node.do(command.keep_notes)
-        assert shown(node, token) == "ab"
-    finally:
-        node.machine.close()
+def test_a_note_without_a_kind_is_stored_as_plain_text(node: Node) -> None:
+    token = node.run(node.open_session(), 1).token
+    node.do(KeepNotes(notes=[Note(token=token, execution_id=1, output="ab")]))
+    assert [row for _, row in node.table("outputs")] == [b"ab"]
+    assert shown(node, token) == "ab"

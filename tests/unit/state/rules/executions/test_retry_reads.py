@@ -4,13 +4,11 @@ from typing import Any
 
 import pytest
 
-from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.store.checksums.layout import RowCodec
 from tests.unit.state.support.machines import MINUTE_MS, Node
 
 
-@pytest.mark.parametrize("node_level", [levels.HIGHEST])
 def test_a_retry_of_an_unchanged_job_reads_only_its_head(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     leased = node.run(node.open_session(), 3, max_attempts=2)
     node.fail(leased.token, leased.executions)

@@ -6,7 +6,6 @@ import pytest
 
 from raftsched.dispatch.worker_messages import fail_command, fail_commands
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.limits import DAY_MS, STOP_WAIT_MAX_MS
 from raftsched.model.retry import RUN_TIMEOUT_CLASS
 from raftsched.state.results import Leased, LimitStored
@@ -121,11 +120,10 @@ def test_each_attempt_of_an_execution_has_its_own_place(node: Node) -> None:
     assert list(take(node).attempts) == [3]
 
 
-@pytest.mark.parametrize(("node_level", "still_runs"), [(levels.LEVEL_5, True), (levels.HIGHEST, False)])
-def test_an_earlier_level_or_worker_frees_the_place_at_the_timeout(node: Node, still_runs: bool) -> None:
+def test_a_timeout_frees_the_place_unless_the_worker_says_that_the_handler_still_runs(node: Node) -> None:
     limit(node)
     node.create(2, **TIMED)
-    report_timeout(node, take(node), still_runs=still_runs)
+    report_timeout(node, take(node), still_runs=False)
     assert take(node).executions
 
 

@@ -1,13 +1,14 @@
 """Firing as arrays gives any mix of jobs the same history as firing them singly, and leaves their definitions alone."""
 
 import random
+from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.memory import next_ticks
 from raftsched.state.results import Fired
 from raftsched.state.rules.firing.fire_plan import FirePlan
@@ -15,6 +16,7 @@ from raftsched.store.meta.meta_keys import META_KEEP_TICKS
 from raftsched.v1 import job_pb2
 from tests.soak import seeds
 from tests.unit.state.support.machines import ALL_SHARDS, MINUTE_MS, START_MS, Node, minute, minutely
+from tests.unit.state.support.sealed import SealedNode
 
 CATCH_UP: list[dict[str, int]] = [
     {"catch_up": job_pb2.CATCH_UP_POLICY_ALL},
@@ -45,18 +47,32 @@ def any_settings(chance: random.Random) -> dict[str, Any]:
     return settings
 
 
-def history(node: Node, seed: int) -> list[object]:
-    """Runs jobs through delays and overlaps. A node of level 3 rises while only some of its due jobs have fired."""
-    chance = random.Random(seed)
-    jobs = [job for _ in range(30) for job in node.create(2, **any_settings(chance))]
+def create_any(node: Node, chance: random.Random) -> list[int]:
+    return [job for _ in range(30) for job in node.create(2, **any_settings(chance))]
+
+
+def history_of_new_rows(directory: Path, seed: int) -> list[object]:
+    with closing((node := Node(directory)).machine):
+        return history(node, chance := random.Random(seed), create_any(node, chance))
+
+
+def history_of_old_rows(directory: Path, seed: int) -> list[object]:
+    """An earlier release has written the jobs and their due rows, and has fired only some of them."""
+    jobs = create_any(old := SealedNode(directory, 3), chance := random.Random(seed))
+    old.now_ms = minute(1)
+    old.fire(7)
+    with old.converted() as node:
+        return history(node, chance, jobs)
+
+
+def history(node: Node, chance: random.Random, jobs: list[int]) -> list[object]:
+    """Runs jobs through delays and overlaps."""
     session, minutes, flags = node.open_session(ttl_ms=3_600_000), 0, []
-    for number in range(6):
+    for _ in range(6):
         minutes += chance.choice((1, 1, 3))
         node.now_ms = minute(minutes) + chance.choice((0, 900, 25_000))
         node.fire(7)
         flags.append([key for key, _ in node.table("meta") if key.startswith(META_KEEP_TICKS)])
-        if number == 1 and node.machine.level == levels.LEVEL_3:
-            node.do(command_pb2.SetLevel(level=levels.LEVEL_4, release="0.4.0"))
         while node.want(Fired, command_pb2.Fire(shards=ALL_SHARDS, limit=40)).more:
             pass
         if chance.random() < 0.6:
@@ -68,23 +84,20 @@ def history(node: Node, seed: int) -> list[object]:
     return [*runs, *heads, *flags, node.table("skipped"), sorted(node.table("due"))]
 
 
-@pytest.mark.parametrize("node_level", [levels.LEVEL_3, levels.LEVEL_4, levels.HIGHEST])
+@pytest.mark.parametrize("run", [history_of_new_rows, history_of_old_rows])
 @pytest.mark.parametrize("seed", seeds(1, 12))
 def test_any_mix_fires_as_it_does_singly(
-    node: Node, node_level: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+    run: Callable[[Path, int], list[object]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    found = history(node, seed)
-    reference = Node(tmp_path / "reference", level=node_level)
+    found = run(tmp_path / "state", seed)
     monkeypatch.setattr(FirePlan, "_find_ticks", lambda plan: plan.fires_singly.fill(True))
-    assert found == history(reference, seed)
-    reference.machine.close()
+    assert found == run(tmp_path / "reference", seed)
 
 
-@pytest.mark.parametrize("node_level", [levels.LEVEL_3])
 def test_restarts_and_a_tiny_cache_change_no_row(node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    history(node, 99)
+    history(node, chance := random.Random(99), create_any(node, chance))
     monkeypatch.setattr(next_ticks, "_MOST_SLOTS", 2)
-    replica = Node(tmp_path / "replica", level=levels.LEVEL_3)
+    replica = Node(tmp_path / "replica")
     for number, entry in enumerate(node.entries):
         replica.apply(entry)
         if number % 7 == 0:
@@ -103,7 +116,6 @@ def test_firing_changes_no_definition(node: Node) -> None:
 
 
 @pytest.mark.suite("long")
-@pytest.mark.parametrize("node_level", [levels.HIGHEST])
 @pytest.mark.parametrize("schedule", [{"every_ms": MINUTE_MS}, {"ticks_ms": minutely(40), "expression": "* * * * *"}])
 def test_late_jobs_that_run_all_their_ticks_fire_in_whole_batches(node: Node, schedule: dict[str, Any]) -> None:
     settings = {"catch_up": job_pb2.CATCH_UP_POLICY_ALL, "overlap": job_pb2.OVERLAP_POLICY_ALLOW}

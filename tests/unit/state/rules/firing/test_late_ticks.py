@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.results import Fired
 from raftsched.state.rules.firing import fire_singly
 from raftsched.state.rules.firing.fire_plan import FirePlan
+from raftsched.state.rules.occurrences import start_deadline
 from raftsched.store import keys
 from raftsched.store.meta.meta_keys import META_KEEP_TICKS
 from raftsched.v1 import execution_pb2, job_pb2
@@ -132,16 +132,18 @@ def history(node: Node, seed: int) -> list[object]:
 
 
 @pytest.mark.suite("long")
-@pytest.mark.parametrize("level", [levels.LEVEL_6, levels.HIGHEST])
+@pytest.mark.parametrize("expires_singly", [False, True])
 @pytest.mark.parametrize("seed", seeds(2, 12))
 def test_late_jobs_run_and_skip_the_same_ticks_as_they_do_singly(
-    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, level: int, seed: int
+    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, expires_singly: bool, seed: int
 ) -> None:
-    """Level 6 skips expired ticks and executions one at a time, and so is a reference for their batches."""
-    if level < levels.STALE_RUNS_GIVE_WAY:
-        monkeypatch.setattr(levels, "STALE_RUNS_GIVE_WAY", levels.HIGHEST + 1)
+    """With `expires_singly`, the reference also skips expired ticks and executions one at a time."""
     found = history(node, seed)
-    reference = Node(tmp_path / "reference", level=level)
+    reference = Node(tmp_path / "reference")
     monkeypatch.setattr(FirePlan, "_find_ticks", lambda plan: plan.fires_singly.fill(True))
+    if expires_singly:
+        # Returning the first tick skips no range.
+        monkeypatch.setattr(start_deadline, "skip_expired_ticks", lambda *arguments: arguments[-2])
+        monkeypatch.setattr(start_deadline, "_TIMERS_AT_ONCE", 1)
     assert found == history(reference, seed)
     reference.machine.close()

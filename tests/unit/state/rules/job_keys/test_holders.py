@@ -1,11 +1,12 @@
 """Work that has ended keeps its keys until its handler has stopped, and its descendants have ended."""
 
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import errors, levels
+from raftsched.model import errors
 from raftsched.model.limits import DAY_MS, STOP_WAIT_MAX_MS
 from raftsched.state.results import JobsCancelled, Replayed
 from raftsched.store import keys
@@ -14,6 +15,7 @@ from tests.unit.state.support import remains
 from tests.unit.state.support.job_keys import begin, by_key, dead_parent, drain, send, send_command, take
 from tests.unit.state.support.machines import Node, cancel_command
 from tests.unit.state.support.parents import CHILDREN, Parent
+from tests.unit.state.support.sealed import SealedNode
 
 EXCLUSIVE = {"concurrency_key": "c", "concurrency_limit": 1}
 
@@ -56,16 +58,16 @@ def test_a_replaced_handler_keeps_both_keys_until_it_has_stopped(node: Node, how
     assert not node.table("key_holders")
 
 
-@pytest.mark.parametrize("is_replaced", [False, True])
-@pytest.mark.parametrize("node_level", [levels.LEVEL_5])
-def test_at_level_5_the_run_timeout_frees_the_keys_of_a_hung_handler(node: Node, is_replaced: bool) -> None:
-    old = begin(node, run_timeout_ms=1_000, max_attempts=1, **EXCLUSIVE)
-    send(node, b"new", if_running=IF_RUNNING_REPLACE * is_replaced, **EXCLUSIVE)
-    assert not drain(node)
-    node.advance(1_500)
-    node.renew(old.session, old.token)
-    node.tick()
-    assert drain(node) == [b"new"]
+def test_a_stopping_handler_that_an_earlier_release_wrote_keeps_its_key_until_its_run_timeout(tmp_path: Path) -> None:
+    old = SealedNode(tmp_path, 5)
+    hung = begin(old, run_timeout_ms=1_000, max_attempts=1, **EXCLUSIVE)
+    send(old, b"new", if_running=IF_RUNNING_REPLACE, **EXCLUSIVE)
+    with old.converted() as node:
+        assert not drain(node)
+        node.advance(1_500)
+        node.renew(hung.session, hung.token)
+        node.tick()
+        assert drain(node) == [b"new"]
 
 
 def test_a_clock_rewind_does_not_prolong_the_wait(node: Node) -> None:
@@ -181,17 +183,18 @@ def test_a_fresh_replay_waits_for_a_stopping_child_whose_family_is_removed(node:
     assert drain(node) == [b"old"]
 
 
-@pytest.mark.parametrize("node_level", [levels.LEVEL_4])
-def test_a_tree_that_takes_its_key_after_the_upgrade_defers_a_ready_job(node: Node) -> None:
-    worker = dead_parent(node)
-    send(node, b"new")
+def test_a_tree_that_takes_its_key_after_the_upgrade_defers_a_ready_job(tmp_path: Path) -> None:
+    old = SealedNode(tmp_path, 4)
+    worker = dead_parent(old)
+    send(old, b"new")
     worker.lease(CHILDREN)
     worker.spawn(1)
-    node.do(command_pb2.SetLevel(level=levels.KEY_HOLDERS, release="0.5.0"))
-    node.fail(worker.token, [worker.id], permanent=True)
-    assert not drain(node)
-    worker.run_children(1)
-    assert drain(node) == [b"new"]
+    with old.converted() as node:
+        worker.node = node
+        node.fail(worker.token, [worker.id], permanent=True)
+        assert not drain(node)
+        worker.run_children(1)
+        assert drain(node) == [b"new"]
 
 
 def test_a_replayed_child_takes_the_key_again(node: Node) -> None:
@@ -203,11 +206,3 @@ def test_a_replayed_child_takes_the_key_again(node: Node) -> None:
     assert not drain(node)
     parent.run_children(1)
     assert drain(node) == [b"new"]
-
-
-@pytest.mark.parametrize("node_level", [levels.LEVEL_4])
-def test_level_4_frees_keys_at_once(node: Node) -> None:
-    dead_parent(node)
-    assert begin(node, **EXCLUSIVE).executions
-    assert begin(node, if_running=IF_RUNNING_REPLACE, **EXCLUSIVE).executions
-    assert not node.table("key_holders") + node.table("replayable_keys")

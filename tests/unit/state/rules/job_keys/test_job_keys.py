@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import errors, levels
+from raftsched.model import errors
 from raftsched.model.limits import DAY_MS
 from raftsched.state.queries.executions import attempts_of, get_execution
 from raftsched.state.results import (
@@ -474,11 +474,6 @@ def test_odd_combinations_are_refused(node: Node) -> None:
     node.refused(errors.JobStateForbids, command_pb2.TriggerJob(job=1))
     for change in ({"name": "n"}, {"handler": "other"}, {"reschedule": True, "every_ms": 1_000}):
         node.refused(errors.JobStateForbids, update(node, 1, has_key=True, **change))
-
-
-@pytest.mark.parametrize("node_level", [levels.LEVEL_3])
-def test_keys_need_level_4(node: Node) -> None:
-    node.refused(errors.NodeTooOld, send_command("k"))
 
 
 def test_a_batch_cancels_the_jobs_of_several_leases(node: Node) -> None:

@@ -3,7 +3,6 @@
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.results import BulkActionCreated, Replayed
 from raftsched.v1 import bulk_pb2
 from tests.unit.state.support import remains
@@ -49,18 +48,3 @@ def test_the_children_of_an_outdated_job_are_outdated(node: Node) -> None:
     dead_parent(node).run_children(1, fail=True)
     send(node, b"new")
     assert (drain(node), replay_all(node)) == ([b"new"], 0)
-
-
-@pytest.mark.parametrize("node_level", [levels.LEVEL_4])
-@pytest.mark.parametrize("newer_runs", ["before", "during", "after", "never"])
-def test_the_dead_letters_of_level_4_are_covered(node: Node, newer_runs: str) -> None:
-    dead_letter(node)
-    for phase in ("before", "during", "after"):
-        if phase == newer_runs:
-            send(node)
-            drain(node)
-        if phase == "before":
-            node.do(command_pb2.SetLevel(level=levels.LEVEL_5))
-        for _ in range(3 if phase == "during" else 0):
-            node.tick(limit=1)
-    assert replay_all(node) == (newer_runs == "never")

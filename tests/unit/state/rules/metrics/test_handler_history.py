@@ -10,7 +10,6 @@ import numpy as np
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS, HOUR_MS, MINUTE_MS
 from raftsched.state.commands.record_timings import MAX_HANDLERS
@@ -117,11 +116,6 @@ def test_a_duplicate_adds_nothing_and_replicas_agree(node: Node, tmp_path: Path)
     node.want(Done, command)
     assert surveyed(node)["h"]["current"]["attempts"] == 2
     assert replayed(node, tmp_path / "replica").table("handler_history") == node.table("handler_history")
-
-
-def test_level_5_keeps_no_history_of_handlers(tmp_path: Path) -> None:
-    record(node := Node(tmp_path, level=levels.LEVEL_5), {"h": [5]})
-    assert node.table("handler_history") == []
 
 
 @pytest.mark.parametrize("wrong", [{"handler": "a\0b"}, {"namespace": ""}, {"cells": b"odd"}, {"base_ms": 2**64 - 1}])

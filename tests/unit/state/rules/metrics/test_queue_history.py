@@ -5,7 +5,6 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS
 from raftsched.state.queries.queues import queue_history
@@ -39,14 +38,6 @@ def test_every_replica_counts_each_outcome_once(node: Node, tmp_path: Path) -> N
     assert history(node) == [Figures(3, 1), Figures(), Figures(1, 0)]
     assert history(node, "other") == [Figures()] * 3
     assert replayed(node, tmp_path / "replica").table("queue_history") == node.table("queue_history")
-
-
-def test_level_2_keeps_no_history(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=levels.LEVEL_2)
-    leased = node.run(node.open_session(), 5)
-    node.ack(leased.token, leased.executions)
-    node.refused(InvalidField, timings(node, 1))
-    assert node.table("queue_history") == []
 
 
 def test_a_second_copy_of_timings_adds_nothing(node: Node) -> None:

@@ -1,12 +1,10 @@
 """Under an overlap policy, replays run in turn, and nothing starts beside a handler that is still stopping."""
 
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.errors import NoRetryWaiting
 from raftsched.model.limits import DAY_MS, STOP_WAIT_MAX_MS
 from raftsched.model.retry import RUN_TIMEOUT_CLASS
@@ -268,10 +266,3 @@ def test_a_deferred_tick_keeps_its_start_deadline(node: Node) -> None:
     node.tick()
     assert node.state_of(tick) == CANCELLED
     node.check()
-
-
-def test_at_level_5_replays_start_at_once(tmp_path: Path) -> None:
-    job = Job(node := Node(tmp_path, level=levels.LEVEL_5), "skip")
-    replays = replay(node, job.dead_letters(3))
-    assert job.run_all() == [replays]
-    node.machine.close()

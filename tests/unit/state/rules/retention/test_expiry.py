@@ -7,18 +7,18 @@ from typing import Any
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.model.limits import DAY_MS, YEAR_MS
 from raftsched.model.retention import RetentionSettings
-from raftsched.state.results import Done, JobChanged
+from raftsched.state.results import JobChanged
 from raftsched.state.rules.dependencies.result_readers import ResultReaders, is_finished
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
 from tests.soak import seeds
-from tests.unit.state.support.graphs import Graph, random_rules
+from tests.unit.state.support.graphs import ANY_FAILED, Graph, random_rules
 from tests.unit.state.support.machines import MINUTE_MS, Node, replayed
 from tests.unit.state.support.retention import LONG_MS, TICKS, kept, run_minutes, succeed_all
+from tests.unit.state.support.sealed import SealedNode
 from tests.unit.state.support.updates import update
 
 
@@ -52,11 +52,11 @@ class Trial:
             node.create(due_ms=node.now_ms, every_ms=rng.choice((0, MINUTE_MS)), **self.settings())
         elif kind == 1:
             upstreams = [[], [], [1], [0, 2]]
-            self.graph.create(
-                upstreams,
-                rules=random_rules(rng, upstreams),
-                every_ms=rng.choice((0, 0, MINUTE_MS)),
-            )
+            rules = random_rules(rng, upstreams)
+            if isinstance(node, SealedNode):
+                # The releases without the expiry index have no error steps.
+                rules = {at: rule for at, rule in rules.items() if rule != ANY_FAILED}
+            self.graph.create(upstreams, rules=rules, every_ms=rng.choice((0, 0, MINUTE_MS)))
         elif kind in (2, 3):
             command = rng.choice((command_pb2.CancelJob, command_pb2.DeleteJob, command_pb2.TriggerJob))
             node.do(command(job=rng.choice(jobs)))
@@ -142,26 +142,34 @@ class Trial:
         self.reclaim()
 
 
-@pytest.mark.parametrize("seed", seeds(2, 40))
-def test_retention_removes_what_the_oracle_does(tmp_path: Path, seed: int) -> None:
-    node = Node(tmp_path / "state", level=levels.LEVEL_3)
-    trial = Trial(node, seed)
-    for _ in range(30 * (seed % 2)):
-        trial.step()
-        node.reclaim(3, **trial.defaults)
-    node.want(Done, command_pb2.SetLevel(level=levels.LEVEL_4, release="0.4.0"))
+def assert_retention_follows_the_oracle(trial: Trial) -> None:
     for _ in range(35):
         trial.step()
         trial.step()
         trial.reclaim()
-    node.check()
+    trial.node.check()
     trial.end_everything()
     for table in ("executions", "jobs", "skipped", "sessions", "extras", "waits", "edges", "deadlines", "expiry"):
-        assert node.table(table) == [], table
+        assert trial.node.table(table) == [], table
+
+
+@pytest.mark.parametrize("seed", seeds(1, 20))
+def test_retention_removes_what_the_oracle_does(node: Node, tmp_path: Path, seed: int) -> None:
+    assert_retention_follows_the_oracle(Trial(node, seed))
     other = replayed(node, tmp_path / "other", commit_after=(50, 200))
     assert other.machine.digest == node.machine.digest
     other.machine.close()
-    node.machine.close()
+
+
+@pytest.mark.parametrize("seed", seeds(1, 20))
+def test_retention_also_removes_what_an_earlier_release_wrote_without_the_index(tmp_path: Path, seed: int) -> None:
+    trial = Trial(old := SealedNode(tmp_path, 3), seed)
+    for _ in range(30):
+        trial.step()
+        old.reclaim(3, **trial.defaults)
+    with old.converted() as node:
+        trial.node = trial.graph.node = node
+        assert_retention_follows_the_oracle(trial)
 
 
 def test_executions_under_the_default_age_have_no_row(node: Node) -> None:
@@ -232,14 +240,13 @@ def test_the_age_of_dead_jobs_and_sessions_counts_from_a_rewind(node: Node) -> N
         assert (jobs_of(node), len(node.table("sessions"))) == left
 
 
-def test_an_old_step_that_failed_just_before_level_4_stays_for_its_retention_age(tmp_path: Path) -> None:
-    node = Node(tmp_path, level=levels.LEVEL_3)
-    root, step = Graph(node).create([[], [0]], due_ms=node.now_ms + YEAR_MS)
-    node.advance(5 * DAY_MS)
-    node.do(command_pb2.DeleteJob(job=root))
-    node.want(Done, command_pb2.SetLevel(level=levels.LEVEL_4, release="0.4.0"))
-    for by_ms, left in ((0, [step]), (DAY_MS - 1, [step]), (1, [])):
-        node.advance(by_ms)
-        node.reclaim_all(age_ms=DAY_MS)
-        assert jobs_of(node) == left
-    node.machine.close()
+def test_a_step_that_failed_just_before_the_upgrade_stays_for_its_retention_age(tmp_path: Path) -> None:
+    old = SealedNode(tmp_path, 3)
+    root, step = Graph(old).create([[], [0]], due_ms=old.now_ms + YEAR_MS)
+    old.advance(5 * DAY_MS)
+    old.do(command_pb2.DeleteJob(job=root))
+    with old.converted() as node:
+        for by_ms, left in ((0, [step]), (DAY_MS - 1, [step]), (1, [])):
+            node.advance(by_ms)
+            node.reclaim_all(age_ms=DAY_MS)
+            assert jobs_of(node) == left
