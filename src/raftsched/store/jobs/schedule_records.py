@@ -46,10 +46,6 @@ def groups(view: View, namespace: str, handler: str) -> Iterator[tuple[bytes, st
         yield rest[:_DIGEST_BYTES], rest[_DIGEST_BYTES:].decode()
 
 
-def any_exists(writer: Writer) -> bool:
-    return any(with_prefix(writer, writer.tables.meta, META_SCHEDULE_GROUP))
-
-
 def has_version(record: ScheduleRecord, task_version: str) -> bool:
     return record.group[_DIGEST_BYTES:].startswith(digest(task_version))
 
