@@ -86,5 +86,8 @@ def check_queue_order(strategy: str, count: int) -> None:
 
 def check_level(level: int, setting: str = "broker_transport") -> None:
     """Raises NodeTooOld for a cluster that lacks features on which the transport and the result backend rely."""
-    if level < levels.CONDITIONAL_PUTS:
-        raise NodeTooOld("needs raftsched 1.0.0 or later on every node, and no [upgrade] hold = true", field=setting)
+    if level < levels.LOWEST:
+        release = levels.RELEASE_OF_LEVEL[levels.LOWEST]
+        raise NodeTooOld(
+            f"needs raftsched {release} or later on every node, and no [upgrade] hold = true", field=setting
+        )

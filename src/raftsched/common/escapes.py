@@ -10,8 +10,8 @@ import traceback
 from types import TracebackType
 
 # These characters are escaped. Control characters can inject terminal commands, bidirectional overrides reorder text,
-# and surrogates cannot be encoded.
-_UNSAFE = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud800-\udfff]")
+# Unicode's line and paragraph separators can forge a line, and surrogates cannot be encoded.
+_UNSAFE = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 _INDENT = "    "
 
 

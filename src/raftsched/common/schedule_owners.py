@@ -1,4 +1,4 @@
-"""Names the application that owns a named schedule below level 7, where each is a deployment of its own."""
+"""Names the application that owns a named schedule which earlier releases stored as a deployment of its own."""
 
 import hashlib
 import re

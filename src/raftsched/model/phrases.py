@@ -8,8 +8,6 @@ from raftsched.model.limits import DAY_MS, HOUR_MS, SECOND_MS
 from raftsched.model.zones import TICKS_END_MS, zone
 from raftsched.v1 import audit_pb2
 
-# How a `zone_data_warning` begins.
-ZONE_DATA_DIFFERS = "the time zone database differs between the nodes"
 # Numbered as in cron.
 WEEKDAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday")
 
@@ -38,8 +36,8 @@ def zone_data_warning(releases: Mapping[int, str]) -> str:
     """Returns a warning if the nodes' releases of the tz database differ, and otherwise ""."""
     values = differing(releases)
     return values and (
-        f"{ZONE_DATA_DIFFERS} ({values}), so a change of leader can skip or repeat a tick; install the same version of"
-        " tzdata on all nodes, and restart them"
+        f"the time zone database differs between the nodes ({values}), so a change of leader can skip or repeat a tick;"
+        " install the same version of tzdata on all nodes, and restart them"
     )
 
 

@@ -2,7 +2,8 @@
 
 `table.py` defines the rows. `relay.py` sends them to the cluster and retries them. It *sets aside* a row that it cannot
 send, until an operator retries or discards the row. `sqlalchemy.py` and `django/outbox.py` implement the table.
-Both follow `mysql.py`. `time_limits.py` deducts a row's wait from its job's delay and deadline.
+In each, `claim` reserves rows for one relay, by the same conditional UPDATE on every database. `mysql.py` has the rules
+that both follow on MySQL. `time_limits.py` deducts a row's wait from its job's delay and deadline.
 
 `relay.py` also keeps the order of the rows with one job key, and of signals and cancels. `schedule_order.py` keeps that
 of the changes of named schedules, which `schedule_rows.py` encodes. See docs/outbox.md.

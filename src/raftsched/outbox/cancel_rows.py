@@ -3,8 +3,7 @@
     job: _BY_KEY, a CancelJobsByKeyRequest
     job: _BY_ID, the job's id u64
 
-The request id and `due_ms` are like a signal's, so a relay of release 0.5.0 sets such a row aside as an invalid job. If
-that relay skipped the row instead, later sends of the key would overtake the cancel, which would then end their job.
+The request id and `due_ms` are like a signal's.
 """
 
 from typing import Any

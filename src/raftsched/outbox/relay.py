@@ -435,9 +435,6 @@ class Relay:
 
     def _was_registered(self, row: Claimed, error: RaftschedError) -> bool:
         """Whether the error means that an earlier request has created the row's job."""
-        if isinstance(error, JobNotFound):
-            # Nodes before 0.6.0 say so if the job has been removed since. A missing upstream job would have a `field`.
-            return not error.field
         if not (time_limits.differs_only_in_time_limits(error) and time_limits.has_time_limits(row.job)):
             return False
         # The error lacks "differs" in two cases: the requests differ only in a time that jobs do not store, or the

@@ -3,14 +3,12 @@
     request_id: REQUEST_ID_PREFIX, a hash of the schedule's namespace and job name, "/", a random id, REQUEST_ID_SUFFIX
     job: _MARKER twice, a ChangeSchedulesRequest with one change
 
-Release 0.6.0 writes no suffix, and its `job` is one _MARKER and an ApplyRequest. Such a row is sent as it is.
+Rows that earlier releases wrote have no suffix, and their `job` is one _MARKER and an ApplyRequest. Such a row is sent
+as it is.
 
-A relay of an earlier release would set a row that it cannot read aside. So `due_ms` is stored with an offset that is
-larger than any which that relay knows: it never finds the row due, and the row waits for a newer relay. SQL recognizes
-the rows by their request ids.
+`due_ms` is stored with an offset, which differs between the two forms. SQL recognizes the rows by their request ids.
 
-A row counts as claimed from the start. So when a relay of 0.6.0 sends a later row of the same schedule, it finds this
-one, and deletes it as replaced. Otherwise a newer relay would send it afterwards, and undo that change.
+A row counts as claimed from the start, so a relay that sends a later row of the same schedule deletes it as replaced.
 """
 
 import hashlib

@@ -2,8 +2,7 @@
 
     job: _MARKER, the size of the next part u32, a GetJobRequest for the receiver, a SignalJobRequest without a receiver
 
-A relay of release 0.4.0 would set such a row aside as an invalid job. So its `due_ms` is stored with DUE_OFFSET_MS
-added, and those relays never find it due. SQL recognizes the row by the prefix of its request id.
+Its `due_ms` is stored with DUE_OFFSET_MS added. SQL recognizes the row by the prefix of its request id.
 """
 
 import struct

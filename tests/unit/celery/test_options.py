@@ -14,6 +14,7 @@ from kombu.common import Broadcast
 from raftsched.celery import refusals
 from raftsched.celery.options import Options, handler_of, read_options
 from raftsched.client import InvalidField, NodeTooOld
+from raftsched.model import levels
 from tests.cluster.processes import ROOT
 
 URL = "raftsched://a:7100/b:7100"
@@ -147,7 +148,8 @@ def test_an_untested_release_of_celery_is_refused(version: str) -> None:
 
 def test_an_earlier_cluster_is_refused() -> None:
     with pytest.raises(NodeTooOld, match=r"broker_transport: needs raftsched 1\.0\.0 or later"):
-        refusals.check_level(6)
+        refusals.check_level(levels.LOWEST - 1)
+    refusals.check_level(levels.LOWEST)
 
 
 @pytest.mark.parametrize("project", [ROOT, ROOT / "clients" / "python"])

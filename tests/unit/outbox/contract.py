@@ -13,6 +13,7 @@ from unittest import mock
 
 import pytest
 
+from raftsched.api.named_schedules.service import NamedSchedules
 from raftsched.client import (
     Calendar,
     InvalidField,
@@ -25,7 +26,7 @@ from raftsched.client import (
     SyncClient,
     Worker,
 )
-from raftsched.model import levels
+from raftsched.model import errors as node_errors
 from raftsched.outbox import Backlog, table
 from raftsched.outbox.relay import ROUND_ROWS
 from tests.shop.roles import ClusterWithRoles
@@ -439,11 +440,11 @@ class RelayContract:
         self.change(self.digest(3))
         assert (self.relay().hand_over(), self.schedules()) == (3, {"digest@ada": 3, "digest@bob": 2})
 
-    def test_changes_wait_for_the_clusters_level(self):
+    def test_changes_wait_while_the_nodes_are_too_old(self):
         self.change(self.digest(1, every=60, paused=False), self.digest(2))
         self.write(JobSpec("mail"))
-        too_high = {"NAMED_SCHEDULES": levels.HIGHEST + 1, "RELEASE_OF_LEVEL": {levels.HIGHEST + 1: "9.0.0"}}
-        with mock.patch.multiple(levels, **too_high), pytest.raises(NodeTooOld):
+        too_old = node_errors.NodeTooOld("needs a later release on every node", field="changes")
+        with mock.patch.object(NamedSchedules, "change", side_effect=too_old), pytest.raises(NodeTooOld):
             self.relay().hand_over()
         with later(minutes=1):
             assert (self.relay().hand_over(), self.schedules()) == (2, {"digest@ada": 2})

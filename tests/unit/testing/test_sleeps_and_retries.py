@@ -19,7 +19,6 @@ from raftsched.client import (
     Worker,
 )
 from raftsched.client.flows import run, sleeps
-from raftsched.model import levels
 from raftsched.testing import LocalCluster
 from tests.unit.testing.conftest import MONDAY
 
@@ -66,8 +65,7 @@ def test_sleeps_follow_the_clusters_clock(cluster: LocalCluster) -> None:
     assert (finish(cluster, flow).state, mail.calls_s) == ("SUCCEEDED", [86_400, 3 * 86_400 + 0.5])
 
 
-def test_sleeps_and_retries_work_at_level_7(cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(levels, "FINISHED_SLEEPS", levels.HIGHEST + 1)
+def test_sleeps_retries_and_snoozes_work_together(cluster: LocalCluster) -> None:
     service, snoozes = Service(cluster, OSError(), Snooze(5), OSError()), [Snooze(1)]
 
     def flow(ctx: Context) -> None:

@@ -38,7 +38,7 @@ class DeclaringWorker(Worker):
 class EntryRegistrar(Registrar):
     """Cancels Celery's cleanup once no running worker has it, together with a tick that waits.
 
-    The cluster would keep it dormant, like any other schedule. But workers of 0.5.0 have registered it unasked.
+    The cluster would keep it dormant, like any other schedule. But earlier releases registered it unasked.
     """
 
     def __init__(self, names: Names, schedules: Mapping[str, JobSpec], application: str) -> None:

@@ -7,7 +7,7 @@ A queue is ordered by execution id, so the message needs a new execution. It tak
 2. The next lease does not run the task. It triggers the job, with the count of requeues in the payload, and hands
    over to that execution, so that the run counts as a failure without becoming a dead letter.
 
-Both steps may be repeated after a crash. A worker of 0.6.0 runs the task in the second step, in its old place.
+Both steps may be repeated after a crash.
 """
 
 import logging

@@ -36,8 +36,8 @@ _NODE_ENFORCES = (
     "this node enforces roles: callers without one are refused; `raftsched cluster status` checks all nodes"
 )
 _PORTS_UNKNOWN = (
-    "Nodes before release 0.4.0 do not report their ports. Roles do not protect the peer port, which needs a cluster"
-    " secret or certificates: see docs/operating/tls.md"
+    "No node has reported its ports. Roles do not protect the peer port, which needs a cluster secret"
+    " or certificates: see docs/operating/tls.md"
 )
 
 
@@ -164,7 +164,7 @@ def open_cluster(connection: Connection) -> None:
 )
 @click.option("--certificate", type=NON_EMPTY, metavar="SUBJECT", help="The subject of a client certificate.")
 @grant_options
-@click.option("--replace", is_flag=True, help="If the name has a role already, replace it. Needs cluster level 4.")
+@click.option("--replace", is_flag=True, help="If the name has a role already, replace it.")
 @connects
 def grant(connection: Connection, person: str | None, certificate: str | None, replace: bool, **options: Any) -> None:
     """Give a role to a person or a certificate.

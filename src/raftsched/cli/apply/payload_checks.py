@@ -40,8 +40,8 @@ def warn_about_content_type(job: JobSpec, key_path: KeyPath) -> None:
 def checked_shell_job(job: JobSpec, written: Any, key_path: KeyPath) -> JobSpec:
     """Validates a file's job for `shell.run`, and returns it with every variable as a string. Raises InvalidValue.
 
-    Shell workers before 0.6.0 accept only strings. `written` is the payload with its scalars as the file spells them,
-    so that `VERSION: 1.10` does not become 1.1. `key_path` is the job's place in the file.
+    `written` is the payload with its scalars as the file spells them, so that `VERSION: 1.10` does not become 1.1.
+    `key_path` is the job's place in the file.
     """
     here, payload = (*key_path, "payload"), job.payload
     if payload is None:

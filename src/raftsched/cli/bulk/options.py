@@ -131,7 +131,7 @@ def _similar_failures_filter(client: SyncClient, execution_id: int, where: dict[
     if not model.failure_group:
         raise Failure(f"execution {execution_id} has no error to compare with", exit_code=USAGE, field="like")
     similar: dict[str, Any] = {"namespace": model.namespace, "failure_group": model.failure_group}
-    # The group of minor failures joins unrelated commands, and so do the groups below level 6.
+    # The group of minor failures joins unrelated commands, and so do the groups that earlier releases stored.
     mixed = minor_group(model.namespace).id, earlier_group_of(model.error_class, model.error).id
     if model.handler == SHELL_HANDLER and model.failure_group in mixed:
         similar["job"] = model.job_id

@@ -148,7 +148,7 @@ class _Source:
     request: cluster_pb2.BackupRequest
     credentials: grpc.ChannelCredentials | None
     show: Show
-    # The summary of the backup's contents, from the node that was asked last. None if that node is older than 0.4.0.
+    # The summary of the backup's contents, from the node that was asked last. None until it has arrived.
     contents: cluster_pb2.BackupContents | None = None
 
     @contextmanager

@@ -34,7 +34,6 @@ from raftsched.client import (
 )
 from raftsched.client.enums.health import HealthProblemKind
 from raftsched.client.errors import RaftschedError
-from raftsched.model.phrases import ZONE_DATA_DIFFERS, zone_data_warning
 
 # These status fields describe the responding node rather than the cluster.
 _NODE_FIELDS = {
@@ -139,8 +138,7 @@ def _with_newest_level(best: ClusterStatus, reports: list[NodeReport]) -> Cluste
     """Returns `best` with the cluster level, and what blocks its upgrade, as the nodes of the newest release report
     them.
 
-    The level selects the cluster's replicated behaviour. During a rolling upgrade, the leader may be too old to report
-    it.
+    During a rolling upgrade, a leader of the previous release does not know that there is a higher level.
     """
     statuses = [best, *(one.status for one in reports if one.status and one.status.has_quorum)]
     newest = max(statuses, key=lambda status: (status.level, status.highest_level, _freshness(status)))
@@ -164,13 +162,7 @@ def _split_warnings(status: ClusterStatus) -> tuple[list[str], list[str]]:
 
 def _node_warnings(reports: list[NodeReport]) -> list[str]:
     """A warning that several nodes give, such as one about their settings, appears once."""
-    statuses = {one.id: one.status for one in reports if one.status}
-    warnings = [*dict.fromkeys(warning for one in statuses.values() for warning in _split_warnings(one)[0])]
-    # Nodes before 1.0.0 tell their tz database only to clients, so the nodes' own comparison may be incomplete.
-    releases = {node: one.time_zone_database for node, one in statuses.items() if one.time_zone_database}
-    if about_zones := zone_data_warning(releases):
-        return [*(warning for warning in warnings if not warning.startswith(ZONE_DATA_DIFFERS)), about_zones]
-    return warnings
+    return [*dict.fromkeys(warning for one in reports if one.status for warning in _split_warnings(one.status)[0])]
 
 
 def _cluster_document(best: ClusterStatus) -> dict[str, Any]:

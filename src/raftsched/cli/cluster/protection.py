@@ -12,7 +12,7 @@ _CALLERS = {
     PortCallers.CERTIFICATE_AND_ROLE: "certificate and role",
     PortCallers.CLUSTER_SECRET: "cluster secret",
 }
-NOT_REPORTED = "UNKNOWN: Only nodes of release 0.4.0 or later report it, and only to an admin of all namespaces."
+NOT_REPORTED = "UNKNOWN: Nodes report it only to an admin of all namespaces."
 
 
 def best_assessor(statuses: Iterable[ClusterStatus]) -> ClusterStatus:

@@ -55,7 +55,7 @@ START_DEADLINE = timedelta(hours=1)
 
 _MAX_SOURCE_LENGTH = 160
 _LEFTOVER = re.compile(r"^[.#]|~$|\.(?:dpkg-\w+|ucf-\w+|rpm(?:save|orig|new))$")
-# Releases up to 0.5.0 named a job by its source and a digest of its line, with a number for a duplicate line.
+# The name of a job that earlier releases imported: its source, a digest of its line, and a number for a duplicate.
 _HASHED_NAME = re.compile(r"crontab:(?P<seed>.*:(?P<digest>[0-9a-f]{16}))(?:\.[0-9]+)?", re.DOTALL)
 _MAX_TRIED_SCHEDULES = 100
 # The values that a Job shows for settings that its spec has omitted.
@@ -250,7 +250,7 @@ def _traits(shell: ShellPayload, schedule: str, time_zone: str, given_name: str,
 
 
 def _digest(line: ValidLine) -> str:
-    """Returns the digest in the name that releases up to 0.5.0 gave to the line's job."""
+    """Returns the digest that the line's job has in a _HASHED_NAME."""
     entry = line.entry
     command, stdin = split_percent(entry.written_command, "cronie")
     environment = sorted(entry.environment.items())

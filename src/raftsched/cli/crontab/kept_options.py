@@ -18,7 +18,7 @@ from raftsched.cli.printing.output import duration_ms
 from raftsched.client import JobSpec, OverlapPolicy, RetryPolicy
 from raftsched.model.durations import format_duration, parse_duration_ms
 
-# The settings that jobs of releases up to 0.5.0 lack, although nobody has turned them off.
+# The settings that jobs with hashed names lack, although nobody has turned them off.
 NEWER_SETTINGS = ("start_deadline", "at_most_once", "at_most_once_grace")
 # Maps each field of ImportOptions that is kept to the name of its option.
 OPTION_NAMES = {
@@ -53,7 +53,7 @@ class KeptOptions:
         counts = defaultdict[str, Counter[Any]](Counter)
         for job in jobs:
             recorded = self._recorded_by(job)
-            # Release 0.6.0 changes a job's user without its label. An outdated label must not give a new line to root.
+            # Earlier releases changed a job's user without its label, which must not give a new line to root.
             if self.keeps_user and job.shell.user and recorded.get("user") in (None, "root"):
                 recorded["user"] = job.shell.user
             for name, value in recorded.items():
@@ -105,7 +105,7 @@ class KeptOptions:
             yield Remark(0, "", f"kept from the existing jobs: {values}; --reset OPTION returns one to its default")
 
     def _recorded_by(self, job: ImportedJob) -> dict[str, Any]:
-        """Returns the values of the omitted options at the job's last import. Releases up to 0.6.0 recorded none."""
+        """Returns the values of the omitted options at the job's last import. Earlier releases recorded none."""
         if not _has_record(job):
             return {name: value for name, value in self._shown_by(job).items() if name in ("user", "time_zone")}
         values = {name: getattr(_DEFAULTS, name) for name in self._omitted}

@@ -159,7 +159,7 @@ def _differences(one: PlannedJob, given: Collection[str]) -> list[str]:
         "time zone": (was.time_zone, now.time_zone),
         "user": (was.user, now.user),
         "environment": (was.environment, now.environment),
-        # A job of a release up to 0.6.0 does not report its standard error, and its line has not changed.
+        # A job that earlier releases imported may not report its standard error, although its line is the same.
         "stderr comment": (old_shell.reports_stderr and not new_shell.reports_stderr, False),
         "harmless comment": (old_shell.harmless_statuses, new_shell.harmless_statuses),
         "queue": (old.queue, new.queue),

@@ -57,7 +57,7 @@ def failures(
             of_job: DeadLetterFilter = {**where, "job": failed_job}
             latest = next(client.find_executions(state=_FAILED, page_size=1, linearizable=True, **of_job), None)
         if latest is not None:
-            # The `failure_group` of an execution from before level 6 spans all tasks, so the job's groups are asked.
+            # A `failure_group` that earlier releases stored may span all tasks, so the job's groups are asked.
             own = client.failures(state=_FAILED, count_up_to=1, linearizable=True, **of_job).groups
             where["failure_group"] = next((one.id for one in own if one.example.id == latest.id), latest.failure_group)
             if latest.namespace != client.namespace:

@@ -165,7 +165,7 @@ def _entry_rows(entries: list[EntryNode], depth: int, now: datetime | None) -> I
         is_wait = entry.type is JournalEntryType.WAIT
         end = now if entry.outcome is JournalOutcome.PENDING else entry.end_time
         outcome = "no outcome" if end is None and entry.outcome is JournalOutcome.PENDING else entry.outcome
-        # Below level 8, a sleep ends as a timeout.
+        # Earlier releases stored a finished sleep as a timeout.
         has_slept = sleeps.is_sleep(entry.signals) and outcome is JournalOutcome.TIMED_OUT
         yield _Row(
             depth,

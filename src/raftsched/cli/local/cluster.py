@@ -217,7 +217,7 @@ class ProtectedCluster(ProcessCluster):
 
         credentials, token = TlsFiles(files.authority), files.token(ADMIN)
         probe = SyncClient(list(addresses.values()), timeout_s=_PROBE_TIMEOUT_S, credentials=credentials, token=token)
-        # False for a directory from 0.4.0, whose application has the role editor.
+        # False for a directory in which earlier releases gave the application the role editor.
         self._application_may_run_jobs = any(one.grant.role == ROLE_APPLICATION for one in config.auth.initial_grants)
         # The environment file that each worker has its token from, by the worker's name.
         self.token_files: dict[str, Path] = {}

@@ -200,7 +200,7 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
         except (StoreCorrupt, ImpossibleState) as error:
             raise Failure(error.message, reason=error.reason, advice=_recovery_advice(config.data_dir)) from error
         except RaftschedError as error:
-            raise Failure(error.message, reason=error.reason, field=error.field) from error
+            raise Failure(str(error), reason=error.reason) from error
         except OSError as error:
             from raftsched.node import start_room
 

@@ -13,7 +13,7 @@ from raftsched.model.errors import NodeNotReady, StoreCorrupt
 
 _KEPT_SEARCH_TEXTS = (
     "warning: the state may still have a text that a bulk action has searched for; erase again once all bulk actions "
-    "have ended, and the cluster has run level 6 for 10 minutes"
+    "have ended, and the upgraded cluster has run for 10 minutes"
 )
 
 

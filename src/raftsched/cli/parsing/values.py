@@ -81,8 +81,8 @@ def normalize_keyword(text: str) -> str:
 
 def home_path(text: str, directory: Path = Path()) -> Path:
     """Expands ~ and $VARIABLE in a path, and resolves it relative to `directory`. Raises ValueError."""
-    # If the path exists as written, it is not expanded. Release 0.1.0 did not expand paths, so a node may have its data
-    # in a directory that is literally named ~, and must still find it.
+    # If the path exists as written, it is not expanded. Earlier releases did not expand paths, so a node may have its
+    # data in a directory that is literally named ~, and must still find it.
     if os.path.exists(directory / text):
         return directory / text
     expanded = os.path.expanduser(os.path.expandvars(text))

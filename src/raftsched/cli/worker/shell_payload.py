@@ -12,8 +12,7 @@ from typing import Any
 from raftsched.model.spelling import similar_keys
 
 SHELL_HANDLER = "shell.run"
-# Variables of `env` that are settings for the worker, and that the command does not get. They are not keys of the
-# payload, because workers of release 0.6.0 refuse unknown keys.
+# Variables of `env` that are settings for the worker, and that the command does not get.
 REPORT_STDERR_VARIABLE = "RAFTSCHED_REPORT_STDERR"
 HARMLESS_STATUS_VARIABLE = "RAFTSCHED_HARMLESS_STATUS"
 

@@ -9,7 +9,7 @@ Its standard streams are the command's. Its arguments are file descriptors: a so
 output, the session's record (session_records.py) or -1, and the read end of standard error if that is separate. The
 socket carries JSON objects, one on each line. All times are those of `time.monotonic`, which processes share.
 
-After an upgrade of the package, a worker of the earlier release starts this program until the worker is restarted. So
+After an upgrade of the package, a worker of the previous release starts this program until the worker is restarted. So
 new arguments and keys are optional.
 
 | From | Key | Meaning |

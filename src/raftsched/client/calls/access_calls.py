@@ -47,7 +47,7 @@ class AccessCalls(ClientPart):
             token: Your own random token text, for example from a secrets manager. Default: a generated token.
             replace: If the name is taken, replaces that grant in one step, and revokes its token. To replace this
                 client's own token, give `overlap` too, or a `token` that you have saved: otherwise a lost response
-                loses the only valid token. This argument and the next two need cluster level 4.
+                loses the only valid token.
             overlap: With `replace`, the name's earlier tokens stay valid for at most this long, with their old role.
             reinstate: Accepts `token` although it has been revoked or replaced.
         """

@@ -37,7 +37,7 @@ class AuditCalls(ClientPart):
             action: An action such as "job.pause", or some of its words, such as "job" or "pause".
             since: The start of the time range, inclusive.
             until: The end of the time range, exclusive.
-            exclude_creates: Omits the action "job.create", and all changes of named schedules. Needs nodes of 2.0.0.
+            exclude_creates: Omits the action "job.create", and all changes of named schedules.
         """
         wanted = build(
             audit_pb2.AuditFilter, namespace=namespace, caller=caller, action=action, exclude_creates=exclude_creates

@@ -34,7 +34,7 @@ class BroadcastCalls(ClientPart):
         """Sends best-effort messages to everyone who polls their topics in the client's namespace.
 
         Nodes keep them only in memory, for a minute at most. Many messages take several requests, so some may have
-        been published when the call fails. A failover may reorder or repeat messages. Needs cluster level 5.
+        been published when the call fails. A failover may reorder or repeat messages.
         """
         first = 0
         for request in _publish_requests(self.namespace, messages):
@@ -49,7 +49,7 @@ class BroadcastCalls(ClientPart):
     async def receive_broadcasts(
         self, topics: Sequence[str], cursor: str = "", *, wait: timedelta | float = 0
     ) -> ReceivedBroadcasts:
-        """Returns the next messages of up to 100 topics in the client's namespace. Needs cluster level 5.
+        """Returns the next messages of up to 100 topics in the client's namespace.
 
         Args:
             topics: The exact names of the topics.

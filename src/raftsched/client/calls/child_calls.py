@@ -17,7 +17,7 @@ from raftsched.v1 import child_pb2
 
 
 class ChildCalls(ClientPart):
-    """The methods of Client for children, signals and journals. Children and signals need cluster level 4."""
+    """The methods of Client for children, signals and journals."""
 
     def children(
         self,
@@ -52,8 +52,7 @@ class ChildCalls(ClientPart):
     ) -> AsyncIterator[JournalEntry]:
         """Lists an execution's steps, spawns and waits in order, from the position `start`. Raises ExecutionNotFound.
 
-        A replay that continues shares its dead letter's entries, so the dead letter lists their latest outcomes. The
-        list is empty below cluster level 5.
+        A replay that continues shares its dead letter's entries, so the dead letter lists their latest outcomes.
         """
         request = build(child_pb2.GetJournalRequest, execution_id=execution_id, start=start, page_size=page_size)
         pages = self._pages(lambda stubs: stubs.children.GetJournal, request, linearizable)

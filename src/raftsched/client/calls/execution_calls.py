@@ -120,16 +120,16 @@ class ExecutionCalls(ClientPart):
     ) -> Sequence[int]:
         """Starts a new execution for each of these dead letters, and returns the new ids in the same order.
 
-        With `keep_progress`, each starts with the last progress of its dead letter. That needs cluster level 4.
+        With `keep_progress`, each starts with the last progress of its dead letter.
 
         A replay continues its dead letter's journal, unless the payload has changed. With `afresh`, it always starts
         with an empty journal, so all steps and spawns happen again, and the dead letter's unfinished children are
-        cancelled. That excludes `keep_progress`, and needs cluster level 5.
+        cancelled. That excludes `keep_progress`.
 
         With `from_entry`, the replay of one dead letter begins at a step or a wait. It is a step's name, the signal of
         a wait, or a position such as "@3". The replay forgets that entry and all later ones, so finished steps may run
         again: `preview_replay` lists them. It also forgets the signal which that wait has returned. Raises InvalidField
-        if it would forget a spawn. That excludes `keep_progress` and `afresh`, and needs cluster level 8.
+        if it would forget a spawn. That excludes `keep_progress` and `afresh`.
 
         The ids are sent in batches of up to 1,000. Repeating the call returns the same new ids. Raises NotDeadLetter
         and ExecutionNotFound.

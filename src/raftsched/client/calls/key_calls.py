@@ -39,11 +39,10 @@ class KeyCalls(ClientPart):
         succeeds. The key is stored for `keep` after its last change, 7 days by default. Raises LeaseOver if the
         caller's own lease has ended.
 
-        With `keep_while_unfinished`, the key also stays while the execution is unfinished or can be replayed. That
-        needs cluster level 4.
+        With `keep_while_unfinished`, the key also stays while the execution is unfinished or can be replayed.
 
-        With `records_start`, the claim also completes the key, which stays until the execution has ended. That needs
-        cluster level 5; see `Context.claim_start`.
+        With `records_start`, the claim also completes the key, which stays until the execution has ended. See
+        `Context.claim_start`.
         """
         request = build(
             dedup_pb2.ClaimRequest,
@@ -83,7 +82,7 @@ class KeyCalls(ClientPart):
         most a year. A handler that is inside its `dedup` block continues, but its result is dropped. The keys are not
         stored atomically, so after an error some of them may be stored.
 
-        It needs the role editor and cluster level 5. Raises DisksNearlyFull, and InvalidField for the key of a step or
+        It needs the role editor. Raises DisksNearlyFull, and InvalidField for the key of a step or
         for one that `Context.claim_start` has recorded.
         """
         require(values, Mapping, "values")
@@ -112,8 +111,8 @@ class KeyCalls(ClientPart):
     async def get_key(self, key: str, *, namespace: str = "") -> bytes | None:
         """Returns the value of a deduplication key; None unless the key is completed and has not expired.
 
-        The read is linearizable, and takes no Raft commit of its own. It needs the role worker or editor, and cluster
-        level 5. Raises InvalidField for the key of a step, and for a value above 64 KiB, which `read_keys` returns.
+        The read is linearizable, and takes no Raft commit of its own. It needs the role worker or editor.
+        Raises InvalidField for the key of a step, and for a value above 64 KiB, which `read_keys` returns.
         """
         request = build(dedup_pb2.ClaimRequest, namespace=namespace or self.namespace, key=key, read_only=True)
         response = await self._keys.call(lambda stubs: stubs.dedup.Claim, request)

@@ -53,7 +53,7 @@ def _own_writer() -> Iterator[_Writer]:
 
 
 class KeyValueCalls(ClientPart):
-    """The methods of Client for the values of keys, and for sets. They need cluster level 6."""
+    """The methods of Client for the values of keys, and for sets."""
 
     async def write_keys(self, writes: Sequence[KeyWrite]) -> list[SetStatus | None]:
         """Changes keys and sets, in order. Returns the status of each write's set, or None for a write without a set.

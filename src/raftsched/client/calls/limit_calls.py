@@ -32,7 +32,7 @@ class LimitCalls(ClientPart):
         Args:
             scope: Whether `name` is a queue, a tenant or a handler.
             name: The queue, tenant or handler to limit, across all namespaces. The tenant "*" is the default, which
-                each named tenant without a limit of its own gets for itself (from cluster level 4 on).
+                each named tenant without a limit of its own gets for itself.
             concurrency: The maximum number of executions leased or running at once, up to 1,000,000. Default: no limit.
             rate_per_s: The maximum average number of executions leased per second, 0.001 to 1,000,000. Default: no
                 limit.
@@ -43,7 +43,7 @@ class LimitCalls(ClientPart):
             circuit_breaker: Whether executions wait, with their attempts unspent, once many different jobs have failed
                 in a row. The handler "*" sets this for every handler.
             ignore_streaks: For a handler without a circuit breaker: whether failures never pace it, and eject none of
-                its workers. The handler "*" sets this for every handler. Needs cluster level 7.
+                its workers. The handler "*" sets this for every handler.
         """
         request = build(limit_pb2.PutLimitRequest, request_id=self._request_id(request_id))
         request.limit.SetInParent()
@@ -80,7 +80,7 @@ class LimitCalls(ClientPart):
     ) -> int | None:
         """Ends the paces, open circuit breakers and ejections of one handler, queue, tenant or worker.
 
-        It applies to all namespaces, and needs cluster level 7. A new streak of failures opens a circuit again.
+        It applies to all namespaces. A new streak of failures opens a circuit again.
         Returns how many circuits were open, or None if an earlier try of this request has closed them.
         """
         names = {"handler": handler, "queue": queue, "tenant": tenant, "worker": worker}

@@ -80,7 +80,7 @@ class SearchCalls(ClientPart):
                 this is set.
             payload_previews: Sets each job's `payload_preview`.
             host_jobs: Lists only the jobs that crontab imports and declarations with `hosts` have made, sorted by
-                name, without scanning other jobs. It cannot be combined with `order`, and needs nodes of 1.0.0.
+                name, without scanning other jobs. It cannot be combined with `order`.
         """
         where = JobFilter(
             namespace=namespace,

@@ -189,7 +189,7 @@ class WorkflowCalls(ClientPart):
         """Like `get_result`, but returns what the handler returned: None, bytes, a str or a JSON value.
 
         With `str` or `bytes` as `kind`, returns that type, or raises InvalidField. That also avoids a guess for a
-        result without an encoding, as releases before 0.4.0 wrote it.
+        result without an encoding.
         """
         return decoder_of(kind)(await self._encoded_result(execution_id, linearizable=linearizable))
 

@@ -4,8 +4,7 @@ A node compares the bytes and settings of two requests. For a task that is too s
 different JSON, and a release may change the task's own settings. `transport/repeats.py` applies the rules here.
 
 A request may be stored, and sent later by another process such as the outbox's relay. So the rules travel inside the
-Job message, in `wait_reason`. Nodes ignore that field in requests, so a relay of an earlier release can send the job
-too, which a new field would prevent.
+Job message, in `wait_reason`. Nodes ignore that field in requests.
 """
 
 import functools
@@ -90,7 +89,7 @@ def has_rules(job: job_pb2.Job) -> bool:
 def attached_rules(job: job_pb2.Job) -> RepeatRules:
     """Reads what `attach_rules` has written. Items that a later release has appended are ignored."""
     settings, paths, deducted, *later = json.loads(job.wait_reason.removeprefix(_PREFIX))
-    # Releases before 1.0.0 wrote no source, and had no default policy.
+    # Outbox rows that earlier releases wrote have no source, and no default policy.
     source: RetrySource = later[0] if later else "own" if job.HasField("retry") else "usual"
     return RepeatRules(tuple(settings), tuple(map(tuple, paths)), tuple(deducted), source)
 

@@ -64,7 +64,7 @@ class Outgoing:
             response = await create_or_repeat(client, create, self._single_request(client))
             self.merged = {0} if response.merged else set()
             return [response.job.id]
-        # The batches and their request ids are those of `Client.create_many`, which earlier releases used here.
+        # The batches and their request ids are those of `Client.create_many`.
         ids: list[int] = []
         try:
             for number, batch in enumerate(self._batches(client)):

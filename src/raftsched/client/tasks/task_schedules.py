@@ -339,8 +339,8 @@ class TaskSchedules(Generic[P]):
         `using` gave it. A save or a removal that happens meanwhile wins. The call does not wait for a commit.
 
         Args:
-            settings: Names such as "queue". A schedule that was saved by release 0.6.0, or created as a plain job, does
-                not record which settings are its own, so it gets only these.
+            settings: Names such as "queue". A schedule that does not record which settings are its own, such as one
+                that was created as a plain job, gets only these.
         """
         return AppRpc(self._origin).call(partial(self._refresh, settings), ClientPart)
 
@@ -411,7 +411,7 @@ async def warn_of_stale_schedules(
         if needs.refresh:
             logger.warning(
                 "named schedules of the task %s have other settings than the task: call its refresh_schedules() once,"
-                ' and name the settings for schedules of release 0.6.0, as in refresh_schedules("queue")',
+                ' and name the settings for schedules that record none, as in refresh_schedules("queue")',
                 needs.handler,
             )
         for queue in (one for one in needs.queues if one not in served):

@@ -60,7 +60,7 @@ class WorkerStatus:
     queues: tuple[str, ...]
     leased: int
     expire_time: datetime | None
-    # Empty if the worker accepts any handler, as workers of 0.1.0 do, or if the cluster is at level 1.
+    # Empty if the worker accepts any handler.
     handlers: tuple[str, ...] = ()
     # Whether the worker is shutting down and finishing its running handlers.
     draining: bool = False

@@ -42,7 +42,7 @@ class KeyWrite:
         With `join`, the key and value also join that set, even if the put itself is ignored.
 
         With `if_version`, the put is ignored unless the key still has that version from `Client.read_keys`, or has no
-        value if it is 0. If the version matches, the put replaces even a final value. This needs cluster level 7.
+        value if it is 0. If the version matches, the put replaces even a final value.
         """
         return cls("PUT", key, join, keep, value, final, position, if_version=if_version)
 

@@ -50,7 +50,7 @@ class FailureGroup:
     # Up to 10 of the affected handlers.
     handlers: tuple[str, ...]
     steps: tuple[FailedStep, ...] = ()
-    # The handler. For a shell command, the job's name, its line or its program. Empty below cluster level 6.
+    # The handler. For a shell command, the job's name, its line or its program.
     task: str = ""
     # The line of the example's error that the pattern comes from.
     message: str = ""

@@ -3,9 +3,6 @@
 import asyncio
 from pathlib import Path
 
-import pytest
-
-from raftsched.model import levels
 from tests.unit.api.support import running_api
 from tests.unit.cli.apply.support import refusal
 from tests.unit.cli.conftest import CommandLine
@@ -33,15 +30,6 @@ async def test_breakers_are_planned_applied_and_removed(tmp_path: Path) -> None:
 
     async with running_api(tmp_path) as api:
         await asyncio.to_thread(check, CommandLine(api.address))
-
-
-@pytest.mark.parametrize("options", [(), ("--dry-run",)])
-async def test_a_breaker_needs_its_level(tmp_path: Path, options: tuple[str, ...]) -> None:
-    async with running_api(tmp_path, level=levels.CIRCUITS - 1) as api:
-        cli = CommandLine(api.address)
-        _, error = await asyncio.to_thread(cli.failure, "apply", "-", *options, given=WITH)
-        assert (error["reason"], error["field"]) == ("NODE_TOO_OLD", "limits.queue.q.circuit_breaker")
-        assert await asyncio.to_thread(breakers, cli) == {}
 
 
 async def test_only_a_handler_can_ignore_streaks(tmp_path: Path) -> None:

@@ -9,7 +9,6 @@ from click.testing import CliRunner
 
 from raftsched.api.cluster.protection import assess, warnings_of
 from raftsched.cli.main import main
-from raftsched.model.phrases import zone_data_warning
 from raftsched.v1 import cluster_pb2
 from raftsched.v1.access_pb2 import ACCESS_MODE_OPEN
 from tests.unit.api.cluster.members import ENFORCES, SECRET, member
@@ -86,34 +85,6 @@ def test_a_gap_is_shown_once_with_its_command_and_does_not_change_the_exit_code(
     assert "2 anyone, unencrypted, loopback cluster secret, encrypted" in " ".join(text.stdout.split())
     cluster = json.loads(as_json.stdout)["cluster"]
     assert (cluster["protection"]["state"], len(cluster["warnings"])) == ("UNPROTECTED", 1)
-
-
-@pytest.mark.parametrize(
-    ("releases", "named"),
-    [
-        (("2026f", "2026f", "2026f"), ""),
-        (("2026f", "2026f", "2025c"), "2026f on node 1 and node 2; 2025c on node 3"),
-        (("2026f", "2027a", "2025c"), "2026f on node 1; 2027a on node 2; 2025c on node 3"),
-    ],
-)
-def test_different_zone_data_gives_one_warning_that_includes_earlier_releases(releases: tuple, named: str) -> None:
-    class NodeWithZones(Node):
-        def GetStatus(
-            self, request: cluster_pb2.GetStatusRequest, context: grpc.ServicerContext
-        ) -> cluster_pb2.GetStatusResponse:
-            status = super().GetStatus(request, context)
-            status.time_zone_database = releases[self._number - 1]
-            # Node 3 is of an earlier release, and does not tell its peers.
-            status.warnings.extend(filter(None, [zone_data_warning({1: releases[0], 2: releases[1]})]))
-            return status
-
-    nodes: list[Node] = []
-    nodes += [NodeWithZones(number, nodes) for number in (1, 2, 3)]
-    result = CliRunner().invoke(main, ["cluster", "status", "--node", nodes[0].address, "--json"])
-    for one in nodes:
-        one.stop()
-    warnings = json.loads(result.stdout)["cluster"]["warnings"]
-    assert (result.exit_code, [named in warning for warning in warnings]) == (0, [True] if named else [])
 
 
 class NodeWithVerdict(Node):

@@ -6,9 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.model import levels
+from raftsched.internal.v1 import command_pb2
+from raftsched.v1 import limit_pb2
 from tests.unit.api.support import running_api
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
+from tests.unit.state.support.sealed import SealedNode
 from tests.waiting import until
 
 pytestmark = pytest.mark.cluster
@@ -92,12 +94,13 @@ def test_a_concurrency_throttled_execution_runs_when_the_other_finishes(cli: Com
     cli.document("limit", "delete", "handler", "shell.run")
 
 
-@pytest.mark.parametrize("level", [levels.LEVEL_3, levels.LEVEL_4])
-async def test_the_list_warns_of_a_star_that_is_not_the_default(tmp_path: Path, level: int) -> None:
-    async with running_api(tmp_path, level=level) as api:
-        cli = CommandLine(api.address)
-        stored = await asyncio.to_thread(cli.document, "limit", "put", "tenant", "*", "--weight", "3")
-        listed = await asyncio.to_thread(cli.run, "limit", "list")
-    is_default = level == levels.LEVEL_4
-    assert (stored["weight"], stored["is_default"], listed.exit_code) == (3, is_default, 0)
+@pytest.mark.parametrize("is_default", [False, True])
+async def test_the_list_warns_of_a_star_that_is_not_the_default(tmp_path: Path, is_default: bool) -> None:
+    earlier = SealedNode(tmp_path / "state", level=4 if is_default else 3)
+    earlier.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name="*", weight=3))
+    with earlier.converted():
+        pass
+    async with running_api(tmp_path) as api:
+        listed = await asyncio.to_thread(CommandLine(api.address).run, "limit", "list")
+    assert (listed.exit_code, "*" in listed.stdout) == (0, True)
     assert listed.stderr.count("warning: The limit of the tenant *") == (0 if is_default else 1)
