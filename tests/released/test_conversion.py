@@ -1,6 +1,8 @@
 """Real nodes convert the data of earlier releases, or refuse to start and change nothing."""
 
 import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import pytest
 
@@ -41,9 +43,20 @@ def require_waiting(cluster: MixedCluster, jobs: list[int]) -> None:
     cluster.operate("verify")
 
 
-def nearly_full(cluster: MixedCluster) -> str:
-    """Returns the option with which a node's disk counts as nearly full, so that checksums wait."""
-    return f"--disk-reserve={shutil.disk_usage(cluster.directory).free * 3 // 4}B"
+@contextmanager
+def nearly_full_disks(cluster: MixedCluster) -> Iterator[None]:
+    """The nodes that start in the block have so large a reserve that checksums wait."""
+    settings = {file: file.read_text() for file in cluster.directory.glob("node-*.toml")}
+    for file, text in settings.items():
+        file.write_text(f'disk_reserve = "{shutil.disk_usage(file).free * 3 // 4 >> 20}MiB"\n{text}')
+    yield
+    for file, text in settings.items():
+        file.write_text(text)
+
+
+def kill_nodes(cluster: MixedCluster) -> None:
+    for node in cluster.nodes.values():
+        node.kill()
 
 
 def progress(cluster: MixedCluster, number: int) -> str:
@@ -161,24 +174,21 @@ def test_a_node_does_not_start_beside_an_earlier_cluster(
 def test_a_node_does_not_start_while_the_previous_release_migrates(cluster: MixedCluster, old: str) -> None:
     cluster.start_all(old, PIN_LEVEL)
     waiting = create_waiting_jobs(cluster, WAITING_JOBS)
-    for node in cluster.nodes.values():
-        node.kill()
-    cluster.start_all(old, nearly_full(cluster))
-    cluster.wait_level(levels.LOWEST)
-    require_refusal(cluster, old, saying=f"still migrating, and node 2 runs raftsched {PREVIOUS}. {BOTH_WAYS}")
-
-    for number, node in cluster.nodes.items():
-        node.kill()
-        cluster.install(number, NEW, nearly_full(cluster))
-    for node in cluster.nodes.values():
-        node.start()
-    until(lambda: all("disk is nearly full" in progress(cluster, number) for number in (1, 2)), "the conversion waits")
+    kill_nodes(cluster)
+    with nearly_full_disks(cluster):
+        cluster.start_all(old)
+        cluster.wait_level(levels.LOWEST)
+        require_refusal(cluster, old, saying=f"still migrating, and node 2 runs raftsched {PREVIOUS}. {BOTH_WAYS}")
+        kill_nodes(cluster)
+        for number, node in cluster.nodes.items():
+            cluster.install(number, NEW)
+            node.start()
+        until(lambda: all("disk is nearly full" in progress(cluster, one) for one in (1, 2)), "the conversion waits")
     with SyncClient([cluster.addresses[cluster.leader()]], timeout_s=2) as client:
         for call in (lambda: client.get(waiting[0]), lambda: list(client.list()), lambda: client.create("h")):
             with pytest.raises(NodeNotReady):
                 call()
-    for node in cluster.nodes.values():
-        node.kill()
+    kill_nodes(cluster)
     cluster.start_all(NEW)
     require_waiting(cluster, waiting)
 
@@ -189,7 +199,8 @@ def test_a_pinned_level_and_a_lack_of_room_refuse_the_conversion(cluster: MixedC
     cluster.start_all(old)
     waiting = create_waiting_jobs(cluster, 10)
     require_refusal(cluster, old, PIN_LEVEL, saying="cannot be undone, which [upgrade] hold = true forbids")
-    require_refusal(cluster, old, nearly_full(cluster), saying="MiB are free: free some, or enlarge the disk")
+    with nearly_full_disks(cluster):
+        require_refusal(cluster, old, saying="MiB are free: free some, or enlarge the disk")
     cluster.replace(1, NEW)
     require_waiting(cluster, waiting)
 

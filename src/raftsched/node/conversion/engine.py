@@ -3,7 +3,6 @@
 import logging
 import math
 from dataclasses import replace
-from pathlib import Path
 
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.dispatch.pending import OnResult
@@ -31,13 +30,9 @@ class ConvertingEngine(Engine):
     """`poll` raises Settled once the node can restart with the live machine."""
 
     machine: ConvertingMachine
-    _machine_type = ConvertingMachine
+    _store_type, _machine_type = staticmethod(open_stand_in), ConvertingMachine
     # The next time to log the progress.
     _log_at_s = -math.inf
-
-    @staticmethod
-    def _store_type(state: Path) -> object:
-        return open_stand_in(state)
 
     def poll(self) -> float:
         if self._diverged:
@@ -87,7 +82,7 @@ class ConvertingEngine(Engine):
         )
         return f"{text}. It waits, because {obstacle}" if obstacle else text
 
-    def submit(self, _command: command_pb2.Command, _ops: int, on_result: OnResult, **_options: object) -> None:
+    def submit(self, command: command_pb2.Command, ops: int, on_result: OnResult, **_options: object) -> None:  # noqa: ARG002
         on_result(Rejected(NodeNotReady(_CONVERTING)))
 
     submit_for_caller = submit
