@@ -1,7 +1,7 @@
 """Keeps the position of each window of tenants (candidates.py), so that a lease continues after the previous one.
 
-A cursor exists only while its queue, priority or tenant queue has ready executions. Changed cursors are written once
-for each commit, so one that comes and goes in between is never written.
+A cursor exists only while its priority has ready executions. Changed cursors are written once for each commit, so
+one that comes and goes in between is never written.
 
 A worker group that cannot run everything has its own cursors. With shared ones, a group would keep advancing them past
 tenants and lanes that only another group can serve.
@@ -15,19 +15,13 @@ from raftsched.model.handler_sets import DIGEST_BYTES, HandlerSet
 from raftsched.store.queues.ready_blocks import CURSOR_BYTES, CURSOR_KEY
 from raftsched.store.writer import Writer
 
-# What a cursor runs over, as (suspicion, queue id, rank). With the rank of a priority, it is that priority's
-# tenants and their lanes. With WHOLE_QUEUE, it is the queue's priorities.
+# The priority over whose tenants a cursor runs, as (suspicion, queue id, rank).
 Scope = tuple[int, int, int]
-WHOLE_QUEUE = 0
 # A worker group is identified by the digest of its handlers. The groups that can run everything in a scope use this
 # value instead, and so share their cursors.
 SHARED = bytes(DIGEST_BYTES)
-# Within a scope and a worker group, each cursor is stored under a number, its *owner*.
-# That is a tenant's id, or one of these.
+# Within a scope and a worker group, each cursor is stored under one of these, its *owner*; see `Window.cursors`.
 LAST, USED = -1, -2
-# The cursors of a worker group without sessions are deleted at once only if there are at most this many, which bounds a
-# command's work. Otherwise each is deleted when its tenant queue runs empty.
-MOST_DROPPED = 10_000
 
 
 class Cursors:
@@ -57,14 +51,9 @@ class Cursors:
         groups = self._cursors.setdefault(scope, {})
         if group not in groups:
             for gone in groups.keys() - {SHARED, *(handlers.digest for handlers in serving())}:
-                if len(groups[gone]) <= MOST_DROPPED:
-                    self._changed(scope, gone, groups.pop(gone))
+                self._changed(scope, gone, groups.pop(gone))
         groups.setdefault(group, {}).update(moved)
         self._changed(scope, group, moved)
-
-    def forget_tenants(self, scope: Scope, tenants: Collection[int]) -> None:
-        for group, cursors in self._cursors.get(scope, {}).items():
-            self._changed(scope, group, [tenant for tenant in tenants if cursors.pop(tenant, None) is not None])
 
     def forget(self, scope: Scope) -> None:
         for group, cursors in self._cursors.pop(scope).items() if scope in self._cursors else ():

@@ -4,7 +4,7 @@ import struct
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
-from itertools import filterfalse, islice
+from itertools import islice
 
 import numpy as np
 
@@ -16,7 +16,7 @@ from raftsched.state.memory.profile_columns import ProfileColumns
 from raftsched.state.scheduler import key_queues, lanes
 from raftsched.state.scheduler.blocks import ReadyBlocks
 from raftsched.state.scheduler.buckets import rate_of
-from raftsched.state.scheduler.cursors import LAST, USED, WHOLE_QUEUE, Cursors
+from raftsched.state.scheduler.cursors import Cursors
 from raftsched.state.scheduler.key_queues import KeyQueues
 from raftsched.state.scheduler.lanes import ENTRY_BYTES, KEY_BITS, KEY_MASK, Entries, Runs
 from raftsched.state.scheduler.limits import (
@@ -210,8 +210,6 @@ class ReadyQueue:
             if (ready := self._queues.get(runs.queue, {}).get(runs.rank)) is None:
                 raise ImpossibleState("an execution is PENDING but not in the ready queue")
             entries = b"".join(map(ready.remove, runs.tenants, runs.lane_ids(), runs.entries))
-            emptied = {tenant for tenant in runs.tenants if tenant not in ready.tenants}
-            self.cursors.forget_tenants((self.suspicion, runs.queue, runs.rank), emptied)
             yield runs.queue, runs.rank, entries
 
     def _admit(self, capacity: key_queues.Capacity, popped: Records | None = None) -> None:
@@ -277,7 +275,6 @@ class ReadyQueue:
         self.cursors.forget((self.suspicion, queue, rank))
         if not priorities:
             del self._queues[queue]
-            self.cursors.forget((self.suspicion, queue, WHOLE_QUEUE))
             self._throttles.forget(queue)
             self._default_throttles.forget(queue)
 
@@ -378,15 +375,9 @@ class ReadyQueue:
             self._release(queue, rank, entries)
         for (scope, worker_group), moved in selection.cursors.items():
             _, queue, rank = scope
-            if (ready := self._queues.get(queue, {}).get(rank)) is not None:
-                emptied = set(filterfalse(ready.tenants.__contains__, moved)) - {LAST, USED}
-                self.cursors.forget_tenants(scope, emptied)
-                for tenant in emptied:
-                    del moved[tenant]
-            elif rank != WHOLE_QUEUE or queue not in self._queues:
-                continue
-            serving = partial(self._stats.worker_groups.serving, self._catalog.queue_name(queue))
-            self.cursors.move(scope, worker_group, moved, serving)
+            if rank in self._queues.get(queue, ()):
+                serving = partial(self._stats.worker_groups.serving, self._catalog.queue_name(queue))
+                self.cursors.move(scope, worker_group, moved, serving)
 
     def put_back(self, selection: Selection, profiles: Ints) -> None:
         """Undoes `select`. `profiles` is parallel to `selection.ids_by_turn()`."""

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.scheduler import blocks, candidates, cursors, tenant_queues
+from raftsched.state.scheduler import blocks, candidates, tenant_queues
 from raftsched.v1 import limit_pb2
 from tests.soak import seeds
 from tests.unit.state.support.call_counts import calls_of
@@ -157,19 +157,17 @@ def test_blocks_that_become_sparse_together_are_rewritten_a_few_at_a_time(
         assert len(whole.intersection(node.table("ready_blocks"))) == unchanged
 
 
-@pytest.mark.parametrize(("most_dropped", "groups"), [(1, 2), (2, 1)])
-def test_the_cursors_of_a_former_worker_group_go_at_once_if_few_or_else_with_their_priority(
-    node: Node, monkeypatch: pytest.MonkeyPatch, most_dropped: int, groups: int
-) -> None:
-    monkeypatch.setattr(cursors, "MOST_DROPPED", most_dropped)
+def test_the_cursors_of_a_former_worker_group_are_deleted(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(candidates, "SPARE_TENANTS", 1)
     node.create(handler="mistyped")
     node.create(40, tenants=names(20))
     node.fire()
     node.lease(former := open_with(node, "h"), 2)
+    assert len(before := node.table("ready_cursors")) == 2
     node.do(command_pb2.CloseSession(session=former))
     node.lease(open_with(node, "h", "new"), 1)
-    assert len(node.table("ready_cursors")) == 2 * groups
+    assert len(after := node.table("ready_cursors")) == 2
+    assert dict(before).keys().isdisjoint(dict(after))
     node.lease(node.open_session())
     assert not node.table("ready_cursors")
 
