@@ -38,7 +38,7 @@ def command(jobs: list[Any], key: str = "key") -> command_pb2.CreateJobs:
     return create
 
 
-def unpacked(jobs: Any, key: str, now_ms: int = START_MS) -> command_pb2.CreateJobs:
+def unpacked(jobs: Any, key: str = "key", now_ms: int = START_MS) -> command_pb2.CreateJobs:
     """Returns the form with a message for each job."""
     return convert.create_jobs_command(jobs, key, now_ms, batch=True, find_calendar=no_calendar).create_jobs
 
@@ -64,14 +64,14 @@ def test_sends_that_are_converted_together_equal_those_that_are_converted_alone(
     jobs += [job(key="ä"), job(key="a", if_waiting=2), job(key="a", max_delay={})]
     builder.add_all(parts_of(jobs))
     for one, together in zip(jobs, builder.finish_each(command_pb2.CreateMany()), strict=True):
-        alone = request_of(command_pb2.Command(create_jobs=command([one], 2)))
+        alone = request_of(command_pb2.Command(create_jobs=command([one])))
         alone.ClearField("key")
         assert together == alone
 
 
 def test_a_large_job_does_not_stay_in_the_cache_of_settings() -> None:
     before = convert._independent_settings.cache_info()
-    assert len(command([job(wait_reason="x" * 100_000)], 2).jobs) == 1
+    assert len(command([job(wait_reason="x" * 100_000)]).jobs) == 1
     assert convert._independent_settings.cache_info() == before
 
 
@@ -81,7 +81,7 @@ def test_both_forms_have_the_same_job_keys() -> None:
     for _ in range(20):
         jobs = [any_job(rng), *(job(key=rng.choice("aäb"), **rng.choice(policies)) for _ in range(3))]
         rng.shuffle(jobs)
-        singly, packed = command(jobs, 1), command(jobs, 2)
+        singly, packed = unpacked(jobs), command(jobs)
         assert packed.HasField("packed")
         assert packed.job_keys.keys == [one.key for one in jobs]
         assert (singly.job_keys, singly.fingerprint) == (packed.job_keys, packed.fingerprint)
@@ -98,7 +98,7 @@ def test_a_job_with_a_tenant_and_a_key_of_its_own_is_checked_with_few_calls() ->
     count = 2_000
     jobs = [job(tenant=f"t{n}", concurrency_key=f"k{n}", retry={"max_attempts": 2}) for n in range(count)]
     with cProfile.Profile(builtins=False) as profiler:
-        assert len(command(jobs, 2).profiles) == count
+        assert len(command(jobs).profiles) == count
     assert sum(entry.callcount for entry in profiler.getstats()) / count < 16
 
 
@@ -126,16 +126,16 @@ def test_cached_cron_schedules_have_the_ticks_that_are_computed_for_a_single_job
 
 def test_a_cron_schedule_of_an_earlier_batch_costs_few_calls() -> None:
     jobs = [job(run_at=None, cron={"expression": f"{minute} * * * *"}) for minute in range(60)]
-    command(jobs, 2)
+    command(jobs)
     with cProfile.Profile(builtins=False) as profiler:
-        command(jobs, 2)
+        command(jobs)
     assert sum(entry.callcount for entry in profiler.getstats()) / len(jobs) < 12
 
 
 def test_each_job_of_a_batch_gets_the_h_of_its_own_name() -> None:
     jobs = [job(name=f"n{number}", run_at=None, cron={"expression": "H * * * *"}) for number in range(5)]
     jobs += [job(handler=f"h{number}", run_at=None, cron={"expression": "H H * * *"}) for number in range(2)]
-    plain, packed = command(jobs, 1), command(jobs, 2)
+    plain, packed = unpacked(jobs), command(jobs)
     assert (packed.schedules, packed.fingerprint) == (plain.schedules, plain.fingerprint)
     assert packed.packed.schedules == [one.schedule for one in plain.jobs] == [1, 2, 3, 4, 5, 6, 7]
 
@@ -186,7 +186,7 @@ def test_each_job_of_a_batch_gets_the_h_of_its_own_name() -> None:
 )
 def test_an_invalid_job_after_valid_jobs_is_named(bad: job_pb2.Job, field: str) -> None:
     with pytest.raises(InvalidField) as refused:
-        command([job(), job(name="good"), bad], 2)
+        command([job(), job(name="good"), bad])
     assert refused.value.field == f"jobs[2]{field}"
 
 
@@ -219,7 +219,7 @@ def test_a_job_with_name_labels_and_payload_costs_few_rows_bytes_and_calls(tmp_p
     jobs = [job(name=f"job-{n}", labels={"team": "a", "customer": str(n)}, payload=bytes(50)) for n in range(count)]
     node = Node(tmp_path)
     with closing(node.machine), cProfile.Profile(builtins=False) as profiler:
-        node.want(JobsCreated, command(jobs, 2))
+        node.want(JobsCreated, command(jobs))
     assert node.machine.dirty_ops / count < 3.05 + 1 / PAGE_IDS
     assert len(node.entries[-1]) / count < 85
     assert sum(entry.callcount for entry in profiler.getstats()) / count < 4

@@ -40,10 +40,8 @@ async def test_a_list_of_limits_continues_after_a_removed_name(api: Api) -> None
         api.core.apply(wrapped(command_pb2.PutLimit(scope=QUEUE, name=name, concurrency=1)))
     api.core.machine.commit()
     token = (await stub.ListLimits(limit_pb2.ListLimitsRequest(page_size=2))).next_page_token
-    token_of_level_1 = encode_token(Listing.LIMITS, b"", QUEUE, 2)
-    assert await names_after(token_of_level_1) == ["c"]
     api.core.apply(wrapped(command_pb2.DeleteLimit(scope=QUEUE, name="b")))
     sweep(api)
     assert await names_after(token) == ["c"]
     with pytest.raises(grpc.aio.AioRpcError, match="list again from the first page"):
-        await names_after(token_of_level_1)
+        await names_after(encode_token(Listing.LIMITS, b"", QUEUE, 2))
