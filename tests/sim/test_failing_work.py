@@ -10,7 +10,7 @@ from tests.sim.mixed_fleets.world import Workload
 QUICK_SEEDS = (10, 12, 38, 52, 37, 61, 69)
 # By seed: the healthy jobs that died when circuits opened at the first signs of failure. Those saved the most jobs, but
 # delayed healthy work.
-BASELINES = {1: 6, 3: 3, 5: 0, 7: 0, 9: 0, 11: 0, 37: 53, 61: 29, 69: 7}
+BASELINES = {1: 6, 3: 3, 5: 0, 7: 0, 9: 0, 11: 0, 13: 43, 37: 53, 61: 29, 69: 7}
 ONE_WORKER = (Process(16),)
 TO_DEAD_ENDPOINTS = Source(Workload(0.001, max_attempts=15, max_backoff_s=1), 20, 3, 10, error="retryable")
 WEBHOOKS = Mix(1, ONE_WORKER, (TO_DEAD_ENDPOINTS, Source(Workload(0.3), 40, 1, 12)))
