@@ -73,12 +73,12 @@ class Node:
         self.workflows = workflow_pb2_grpc.WorkflowServiceStub(self.channel)
 
     def status(self, timeout_s: float = 2.0, *, linearizable: bool = False) -> cluster_pb2.GetStatusResponse | None:
-        """Returns the node's status, or None if the call fails with a retryable error."""
+        """Returns the node's status, or None after a retryable error. A node that restarts cancels its calls."""
         request = cluster_pb2.GetStatusRequest(read={"linearizable": True} if linearizable else None)
         try:
             return self.cluster.GetStatus(request, timeout=timeout_s * TIMEOUT_SCALE)
         except grpc.RpcError as error:
-            if error.code() in RETRYABLE:
+            if error.code() in (*RETRYABLE, grpc.StatusCode.CANCELLED):
                 return None
             raise
 

@@ -236,23 +236,6 @@ def test_the_parts_of_state_rules_import_downwards_only(import_graph: dict[str, 
     ]
 
 
-def test_only_the_files_that_choose_by_level_import_the_earlier_levels(import_graph: dict[str, set[str]]) -> None:
-    earlier = {module for module in import_graph if re.match(r"raftsched\.\w+\.earlier\b", module)}
-    importers = {module for module in import_graph.keys() - earlier if import_graph[module] & earlier}
-    assert {module.removeprefix("raftsched.") for module in importers} == {
-        "state.machine",
-        "state.context",
-        "state.commands.set_level",
-        "node.engine",
-        "dispatch.worker_stream",
-        # These read old stored forms, which can exist at any level.
-        "store.executions.table",
-        "store.executions.shared_attempts",
-        "api.explain.obstacles",
-        "state.queries.ejections",
-    }
-
-
 def level_differences() -> set[str]:
     """The names in the table of model/levels.py, each of which has its level and a sentence."""
     return set(re.findall(r"^(\w+) = \d+  # .+\.$", (PACKAGE / "model" / "levels.py").read_text(), re.MULTILINE))
@@ -267,29 +250,30 @@ def test_every_check_of_the_level_names_what_differs() -> None:
     assert used - {"FIRST", "LOWEST", "HIGHEST", "RELEASE_OF_LEVEL"} == level_differences()
 
 
-def test_the_hot_path_has_only_the_known_checks_of_the_level() -> None:
+def test_only_the_pages_on_upgrading_name_an_earlier_release_or_a_level() -> None:
+    """The benchmarks name the release that was measured, and two modules define the levels."""
+    exempt = {"upgrade.md", "compatibility.md", "benchmarks.md", "levels.py", "settled.py"}
+    files = [*(ROOT / "docs").rglob("*.md"), *(ROOT / "proto").rglob("*.proto"), *own_python_files("src")]
+    named = re.compile(r"(?<![\d.])(?:0\.[1-7]|1\.0)\.0(?![.\d]*\d)|\b[Ll]evels? [1-9]\b")
+    found = {str(path): named.findall(path.read_text()) for path in files if path.name not in exempt}
+    assert not {path: names for path, names in found.items() if names}
+
+
+def test_the_hot_path_has_no_check_of_the_level() -> None:
     files = [f"{directory}/{module}.py" for directory, modules in HOT_PATH.items() for module in modules.split()]
     differences = level_differences()
     checks = {file: differences & set(re.findall(r"levels\.(\w+)", (PACKAGE / file).read_text())) for file in files}
-    assert {file: names for file, names in checks.items() if names} == {
-        # These only keep a feature from being used before the cluster has it.
-        "api/core_gate.py": {"SPLIT_PROFILES"},
-        "api/jobs/creator.py": {"JOB_KEYS"},
-        "dispatch/worker_stream.py": {"SESSION_RESTRICTION"},
-        "node/core.py": {"RELAYED_CANCELS"},
-    }
+    assert not {file: names for file, names in checks.items() if names}
 
 
 def test_whole_jobs_are_read_and_written_only_through_job_table() -> None:
-    """The table `jobs` has only a part of each row. The other files use only its keys, or run before level 4."""
+    """The table `jobs` has only a part of each row. The other files use only its keys."""
     users = {str(path.relative_to(PACKAGE)) for path in PACKAGE.rglob("*.py") if "tables.jobs" in path.read_text()}
     assert users == {
         "store/jobs/job_table.py",
         "store/jobs/job_heads.py",
         "state/commands/sweep.py",
         "state/rules/metrics/stored_counts.py",
-        "state/earlier/fire.py",
-        "store/unmigrated/whole_jobs.py",
     }
 
 

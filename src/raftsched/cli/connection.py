@@ -128,10 +128,9 @@ def typed_connection(context: click.Context) -> Connection:
 
 
 def connects(function: Callable[..., None]) -> Callable[..., None]:
-    """Decorates a command like `connects_to_read`, and also warns about an empty --namespace.
+    """Decorates a command like `connects_to_read`, and refuses an empty --namespace.
 
-    An empty value, as in `--namespace "$UNSET"`, selects the namespace "default". Without the warning, a change could
-    go there unnoticed.
+    An empty value, as in `--namespace "$UNSET"`, would send a change to the namespace "default" unnoticed.
     """
 
     @functools.wraps(function)

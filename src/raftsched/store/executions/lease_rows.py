@@ -15,20 +15,21 @@ _PROFILE_BITS = 32
 
 
 def pack_each(
-    leased_ms: int, timeouts_ms: Sequence[Sequence[int]], leases: Ints, ids: Ints, profiles: Ints
+    leased_ms: int, timeouts_ms: Sequence[Sequence[int]], owners: Ints, ids: Ints, profiles: Ints
 ) -> list[bytes]:
     """Returns the rows of new leases, given the distinct run timeouts of each.
 
-    `leases` ascends, and has the position of each execution's lease.
+    For each execution in `ids`, `owners` has the position of its lease in `timeouts_ms`. These positions ascend.
     """
     heads = [(leased_ms, id_columns.pack_ids(of_lease)) for of_lease in timeouts_ms]
-    return _rows(heads, leases, ids, *arrays.value_counts(leases << _PROFILE_BITS | profiles))
+    return _rows(heads, owners, ids, *arrays.value_counts(owners << _PROFILE_BITS | profiles))
 
 
-def without(stored: Sequence[bytes], leases: Ints, ids: Ints, profiles: Ints) -> list[bytes]:
+def without(stored: Sequence[bytes], owners: Ints, ids: Ints, profiles: Ints) -> list[bytes]:
     """Returns the rows without these executions, and b"" for a row that has none left. The rest keeps its order.
 
-    `leases` has the position in `stored` of each execution's lease. Raises ImpossibleState if one is not there.
+    For each execution in `ids`, `owners` has the position of its lease in `stored`. Raises ImpossibleState if an
+    execution is not in that lease.
     """
     heads, pair_columns, held_columns = zip(*map(_split, stored), strict=True)
     if (held_column := b"".join(held_columns)) == arrays.pack(ids):
@@ -41,7 +42,7 @@ def without(stored: Sequence[bytes], leases: Ints, ids: Ints, profiles: Ints) ->
     combined = _positions(pair_columns, _PROFILE_COUNT.itemsize) << _PROFILE_BITS | arrays.ints(pairs["profile"])
     # Rows that earlier releases wrote may list their profiles in any order.
     order = combined.argsort(kind="stable")
-    gone = order.take(combined[order].searchsorted(ended := leases << _PROFILE_BITS | profiles), mode="clip")
+    gone = order.take(combined[order].searchsorted(ended := owners << _PROFILE_BITS | profiles), mode="clip")
     if combined[gone].tobytes() != ended.tobytes():
         raise ImpossibleState("a leased execution's profile is not in its lease block")
     counts = arrays.ints(pairs["count"]) - np.bincount(gone, minlength=order.size)
@@ -68,11 +69,11 @@ def _positions(columns: Sequence[bytes], item_bytes: int) -> Ints:
     return arrays.id_range(0, len(columns)).repeat([len(column) // item_bytes for column in columns])
 
 
-def _rows(heads: Sequence[tuple[int, bytes]], leases: Ints, ids: Ints, combined: Ints, counts: Ints) -> list[bytes]:
+def _rows(heads: Sequence[tuple[int, bytes]], owners: Ints, ids: Ints, combined: Ints, counts: Ints) -> list[bytes]:
     pairs = np.empty(len(counts), _PROFILE_COUNT)
     pairs["profile"], pairs["count"] = combined & (1 << _PROFILE_BITS) - 1, counts
     pair_columns = _divide(pairs.tobytes(), _PROFILE_COUNT.itemsize, combined >> _PROFILE_BITS, len(heads))
-    held_columns = _divide(arrays.pack(ids), keys.ID_BYTES, leases, len(heads))
+    held_columns = _divide(arrays.pack(ids), keys.ID_BYTES, owners, len(heads))
     found = []
     for (leased_ms, timeouts), counted, held in zip(heads, pair_columns, held_columns, strict=True):
         if not held:
