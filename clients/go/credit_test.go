@@ -31,7 +31,7 @@ func connected(t *testing.T, slots, nodes int) (*session, *stream) {
 
 func batchOf(kind *pb.JobKind, ids ...uint64) *pb.LeaseBatch {
 	times := make([]int64, len(ids))
-	return &pb.LeaseBatch{Token: ids[0], ExecutionIds: ids, JobIds: ids, ScheduledForMs: times, Kinds: []*pb.JobKind{kind}}
+	return &pb.LeaseBatch{AllowsLargeSteps: true, Token: ids[0], ExecutionIds: ids, JobIds: ids, ScheduledForMs: times, Kinds: []*pb.JobKind{kind}}
 }
 
 // sent returns the parts of the stream's next exchange, or nil if there is none.
