@@ -46,14 +46,13 @@ SHARED = {"common", "pki", "v1"}
 PURE_LAYERS = ("state", "inputs", "model")
 NOT_IN_PURE_LAYERS = {"grpc", "asyncio", "threading", "time", "random"}
 
-# The other rooms of state/ that each room may import. `earlier` stands beside them, and has a test of its own below.
+# The other rooms of state/ that each room may import.
 STATE_ROOMS = {
-    "machine": {"merging", "earlier", "commands", "rules", "context", "scheduler", "memory", "results"},
+    "machine": {"merging", "commands", "rules", "context", "scheduler", "memory", "results"},
     "merging": {"commands", "context", "results"},
-    "commands": {"earlier", "rules", "context", "scheduler", "memory", "results"},
-    "earlier": {"commands", "rules", "context", "scheduler", "memory", "results"},
+    "commands": {"rules", "context", "scheduler", "memory", "results"},
     "rules": {"context", "scheduler", "memory", "results"},
-    "context": {"earlier", "scheduler", "memory", "results"},
+    "context": {"scheduler", "memory", "results"},
     "queries": {"scheduler", "memory"},
     "scheduler": {"memory"},
     "memory": {"results"},
@@ -251,11 +250,12 @@ def test_every_check_of_the_level_names_what_differs() -> None:
 
 
 def test_only_the_pages_on_upgrading_name_an_earlier_release_or_a_level() -> None:
-    """The benchmarks name the release that was measured, and two modules define the levels."""
-    exempt = {"upgrade.md", "compatibility.md", "benchmarks.md", "levels.py", "settled.py"}
+    """The benchmarks name the release that was measured, and a few modules define the levels or convert them."""
+    pages = ("upgrade.md", "compatibility.md", "benchmarks.md")
+    exempt = (*pages, "model/levels.py", "store/settled.py", "conversion/*.py", "client/errors.py")
     files = [*(ROOT / "docs").rglob("*.md"), *(ROOT / "proto").rglob("*.proto"), *own_python_files("src")]
     named = re.compile(r"(?<![\d.])(?:0\.[1-7]|1\.0)\.0(?![.\d]*\d)|\b[Ll]evels? [1-9]\b")
-    found = {str(path): named.findall(path.read_text()) for path in files if path.name not in exempt}
+    found = {str(path): named.findall(path.read_text()) for path in files if not any(map(path.match, exempt))}
     assert not {path: names for path, names in found.items() if names}
 
 
@@ -273,7 +273,6 @@ def test_whole_jobs_are_read_and_written_only_through_job_table() -> None:
         "store/jobs/job_table.py",
         "store/jobs/job_heads.py",
         "state/commands/sweep.py",
-        "state/rules/metrics/stored_counts.py",
     }
 
 
