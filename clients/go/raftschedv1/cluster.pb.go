@@ -288,7 +288,7 @@ const (
 	HealthProblemKind_HEALTH_PROBLEM_KIND_STANDARD_ERROR HealthProblemKind = 33
 	// A worker reports a fault of its own configuration, such as a bad line in an environment file.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_WORKER_WARNING HealthProblemKind = 34
-	// Jobs are being retried, or have a dead letter and no success since.
+	// Jobs are being retried, have a dead letter and no success since, or keep having their runs replaced.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_FAILING HealthProblemKind = 6
 	// Executions have failed permanently.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_DEAD_LETTERS HealthProblemKind = 7

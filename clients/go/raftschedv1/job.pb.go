@@ -986,8 +986,9 @@ type Job struct {
 	// The newest execution that has failed an attempt or was cancelled, unless the job has succeeded since. It stays set
 	// while later runs wait, run or are skipped. If runs overlap, a success clears only the failures that came before its
 	// end. The success of a replay or a backfill clears only a run of the same or an earlier scheduled time, and its
-	// failure does not count if a run of a later scheduled time has succeeded. Only the newest 200 executions are read.
-	// Set only by ListJobs with `recent_runs`; ignored in requests.
+	// failure does not count if a run of a later scheduled time has succeeded. If the search stops early, as it
+	// may after a backfill of over 1,000 runs, this has no outcome and only the id of the newest execution. Set only by
+	// ListJobs with `recent_runs`; ignored in requests.
 	UnsuccessfulRun *Run `protobuf:"bytes,69,opt,name=unsuccessful_run,json=unsuccessfulRun,proto3" json:"unsuccessful_run,omitempty"`
 	// Whether the jitter only delays an occurrence, or may also move it earlier. AROUND needs a jitter.
 	JitterMode JitterMode `protobuf:"varint,39,opt,name=jitter_mode,json=jitterMode,proto3,enum=raftsched.v1.JitterMode" json:"jitter_mode,omitempty"`

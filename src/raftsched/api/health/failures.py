@@ -34,17 +34,18 @@ def failing_problems(view: View, failing: Failing) -> tuple[list[HealthProblem],
     The report shows only the first few. So steps of recurring workflows come first, then other recurring jobs, and a
     flood of failing one-offs cannot hide them.
     """
-    alike: dict[tuple[str, str, str, bool], list[FailingJob]] = {}
+    alike: dict[tuple[str, str, str, bool, bool], list[FailingJob]] = {}
     # The commands that recur have a problem for each task and cause, on however many hosts.
     by_group: dict[FailureGroup, list[FailingJob]] = {}
     for job in sorted(failing.jobs, key=_rank, reverse=True):
         profile = get_profile(view, job.latest[1][rows.EXECUTION_PROFILE])
         group = failure_group_of(view, *job.latest) if profile.handler == SHELL_HANDLER else None
-        if group and group.task and job.is_recurring and not job.workflow:
+        if group and group.task and job.is_recurring and not job.workflow and not job.replaced:
             by_group.setdefault(group, []).append(job)
         else:
             task = (group and group.task) or profile.handler
-            alike.setdefault((profile.namespace, task, _names(view, job).step, job.is_recurring), []).append(job)
+            kind = profile.namespace, task, _names(view, job).step, job.is_recurring, bool(job.replaced)
+            alike.setdefault(kind, []).append(job)
     causes = [
         cause for jobs in alike.values() for cause in ([jobs] if len(jobs) > _MAX_NAMED else [[job] for job in jobs])
     ]
@@ -107,14 +108,17 @@ def _describe(view: View, jobs: Sequence[FailingJob], is_partial: bool) -> Healt
         task = _command_task(view, first, profile.handler) or f"the handler {profile.handler}"
         subject = f"steps named {step}" if step else f"jobs of {task}"
         hosts = f" on {_hosts(view, jobs)}" if profile.handler == SHELL_HANDLER and first.is_recurring else ""
-        summary = f"{amount} {subject}{place} have failed{hosts}."
+        predicate = "keep having their runs replaced" if first.replaced else "have failed"
+        summary = f"{amount} {subject}{place} {predicate}{hosts}."
         if first.is_recurring:
             # The start of the consecutive failures is looked up only for the first job of the group, so another job may
             # have been failing for longer.
             since_ms, is_partial = min(since_ms, streak_of(view, first).since_ms), True
     else:
         failed, since_ms, is_partial = streak_of(view, first)
-        if failed > 1:
+        if first.replaced:
+            predicate, is_partial = f"had at least {first.replaced} runs in a row replaced before they finished", True
+        elif failed > 1:
             predicate = f"has failed in {'at least ' if is_partial else ''}{failed:,} runs in a row"
         elif first.is_retry:
             predicate = "is the retry of a task that has failed"
@@ -122,14 +126,20 @@ def _describe(view: View, jobs: Sequence[FailingJob], is_partial: bool) -> Healt
             predicate = "has failed" if is_dead else "has failed, and is being retried"
         subject = f"The step {names.title}" if step else _job(view, first.id, profile.handler)
         summary = f"{subject}{place} {predicate}."
+    if first.replaced:
+        next_step = "Find out why the runs take so long, or give the job a longer interval or another overlap policy."
+    elif is_dead:
+        next_step = "Read the latest error, fix the cause, then replay."
+    else:
+        next_step = "Read the latest error; retries continue."
     described = problem(
         "FAILING",
         summary,
-        "Read the latest error, fix the cause, then replay." if is_dead else "Read the latest error; retries continue.",
+        next_step,
         f"execution get {execution}",
         since_ms=since_ms,
         may_be_older=is_partial,
-        severe=is_dead,
+        severe=is_dead or bool(first.replaced),
         queue=profile.queue,
         handler=profile.handler,
         job_id=first.id,

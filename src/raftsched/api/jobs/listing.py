@@ -11,10 +11,10 @@ from raftsched.api.search.paging import Listing, Paging, decode_text_token, enco
 from raftsched.api.search.search_page import SearchPage, job_progress, progress
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.model.errors import InvalidField
-from raftsched.state.queries.failing import unsuccessful_run
 from raftsched.state.queries.jobs import listed_record, waiting_of
 from raftsched.state.queries.occurrences import recent_runs
 from raftsched.state.queries.search import contents, host_jobs, jobs
+from raftsched.state.queries.unsuccessful_runs import unsuccessful_run
 from raftsched.store import keys
 from raftsched.store.environment import Store, View
 from raftsched.store.files.prefetch import Prefetcher
@@ -132,8 +132,11 @@ class JobListing:
                 waiting = None if isinstance(run, SkippedRow) else waiting_of(view, *run)
                 job.recent_runs.append(run_message(run, waiting))
             may_overlap = job.overlap == job_pb2.OVERLAP_POLICY_ALLOW
-            if found := unsuccessful_run(view, job_id, record.row.last_execution, may_overlap=may_overlap):
+            found, is_unknown = unsuccessful_run(view, job_id, record.row.last_execution, may_overlap=may_overlap)
+            if found:
                 job.unsuccessful_run.CopyFrom(run_message(found, waiting_of(view, *found)))
+            elif is_unknown:
+                job.unsuccessful_run.execution_id = record.row.last_execution
         return job
 
 

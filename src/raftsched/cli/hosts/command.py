@@ -11,7 +11,7 @@ from raftsched.cli.connection import Connection
 from raftsched.cli.hosts.labels import DECLARED_AS_LABEL
 from raftsched.cli.hosts.statuses import RECENT_RUNS, HostStatus, host_statuses
 from raftsched.cli.parsing.input_warnings import print_warnings, warn
-from raftsched.cli.parsing.names import QUEUE, namespace_option
+from raftsched.cli.parsing.names import QUEUE, any_namespace
 from raftsched.cli.parsing.scope import OneValue, required_labels
 from raftsched.cli.parsing.values import NON_EMPTY, PAIR
 from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP, NOT_FOUND, Failure
@@ -43,7 +43,9 @@ _ONLY_BY_NAME = "Jobs that are not named after their queue are listed only witho
     is_flag=True,
     help="Read only the jobs that are named after their host, such as db1/backup; fast in any cluster.",
 )
-@namespace_option
+@click.option(
+    "--namespace", cls=OneValue, default="", help="Namespace to work in.  [default: that of the token, or default]"
+)
 @connects_and_watches
 def hosts(
     connection: Connection,
@@ -68,6 +70,7 @@ def hosts(
       raftsched hosts --label team=billing --json
     """
     wanted = required_labels([*labels, *([(DECLARED_AS_LABEL, name)] if name else [])])
+    namespace = namespace or _namespace_of_token(connection)
     with connection.client(namespace) as client, ProgressLine(connection) as progress:
         search = partial(
             client.list,
@@ -95,6 +98,13 @@ def hosts(
     if problems:
         print_warnings()
         sys.exit(ERROR)
+
+
+def _namespace_of_token(connection: Connection) -> str:
+    """Returns the namespace to which the caller is restricted, or ""."""
+    with connection.client() as client:
+        grant = client.who_am_i(linearizable=True).grant
+    return any_namespace(grant.namespace) if grant else ""
 
 
 def _advising(connection: Connection, progress: ProgressLine) -> Callable[[float], None]:

@@ -35,6 +35,7 @@ class Status(StrEnum):
     NO_WORKER = "NO_WORKER"
     SKIPPED = "SKIPPED"
     CANCELLED = "CANCELLED"
+    UNKNOWN = "UNKNOWN"
     PAUSED = "PAUSED"
     WROTE_ERRORS = "WROTE_ERRORS"
     WAITING = "WAITING"
@@ -92,8 +93,9 @@ def host_statuses(
 
 
 def _status(job: Job, host: Host | None, error: str | None) -> HostStatus:
-    # The replay of an earlier tick is the newest execution, but must not hide the latest tick.
-    executions = (run for run in job.recent_runs if not run.skip_reason)
+    # Replays and backfills of earlier ticks are the newest executions, but must not hide the latest tick.
+    runs = [*job.recent_runs, *filter(None, [job.unsuccessful_run])]
+    executions = (run for run in runs if not run.skip_reason and run.outcome is not RunOutcome.UNSPECIFIED)
     run = max(executions, key=lambda run: run.scheduled_for, default=job.last_run)
     skip = _latest_skip(job, run)
     findings: list[_Finding] = []
@@ -138,6 +140,8 @@ def _status(job: Job, host: Host | None, error: str | None) -> HostStatus:
 
 def _unsuccessful(run: Run, latest: Run | None) -> _Finding | None:
     """Returns the finding about a job's unsuccessful run, unless that of its `latest` run already says the same."""
+    if run.outcome is RunOutcome.UNSPECIFIED:
+        return Status.UNKNOWN, "too many runs have followed its latest tick to check them all"
     if run.outcome not in (RunOutcome.DEAD_LETTER, RunOutcome.FAILED, RunOutcome.CANCELLED):
         return Status.RETRYING, run.error or "an attempt has failed"
     is_latest = latest is not None and latest.execution_id == run.execution_id

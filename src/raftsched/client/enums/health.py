@@ -32,7 +32,7 @@ class HealthProblemKind(StrEnum):
     * LINK: The network link between two voters is down or loses packets, though both are running.
     * STANDARD_ERROR: A shell job's command has succeeded, but has written to standard error.
     * WORKER_WARNING: A worker reports a fault of its own configuration, such as a bad line in an environment file.
-    * FAILING: Jobs are being retried, or have a dead letter and no success since.
+    * FAILING: Jobs are being retried, have a dead letter and no success since, or keep having their runs replaced.
     * DEAD_LETTERS: Executions have failed permanently.
     * ALERT: A rule has open alerts.
     * NODE_OVERLOADED: A member cannot keep up with its workers, so more workers would not help. It is still SERVING.

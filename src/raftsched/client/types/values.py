@@ -336,8 +336,8 @@ class Job:
     merged: bool = field(default=False, compare=False)
     # Only `get` and `get_by_name` return a payload above 256 KiB. Other calls leave it empty, and give its size here.
     omitted_payload_bytes: int = 0
-    # The newest execution that has failed an attempt or was cancelled, unless the job has succeeded since. Only
-    # `Client.list` with `recent_runs` sets it.
+    # The newest execution that has failed an attempt or was cancelled, unless the job has succeeded since. Its outcome
+    # is UNSPECIFIED if the search stopped early. Only `Client.list` with `recent_runs` sets it.
     unsuccessful_run: Run | None = field(default=None, compare=False, kw_only=True)
     # The beginning of the payload, as text. Set only by a list with `payload_previews`.
     payload_preview: str = field(default="", compare=False)

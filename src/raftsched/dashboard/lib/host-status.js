@@ -16,6 +16,7 @@ const STATUSES = [
   "NO_WORKER",
   "SKIPPED",
   "CANCELLED",
+  "UNKNOWN",
   "PAUSED",
   "WAITING",
   "RUNNING",
@@ -65,9 +66,10 @@ export function hostStatuses(jobs, hostOf) {
 
 /** @param {Api.Job} job @param {Api.Host | undefined} host @returns {HostStatus} */
 function hostStatus(job, host) {
-  // The replay of an earlier tick is the newest execution, but must not hide the latest tick.
+  // Replays and backfills of earlier ticks are the newest executions, but must not hide the latest tick.
   const recent = job.recent_runs.slice(0, RECENT_RUNS);
   const executions = recent.filter(({ skip_reason }) => !skip_reason);
+  if (job.unsuccessful_run?.outcome) executions.push(job.unsuccessful_run);
   const run = executions.sort((one, other) => tickMs(other) - tickMs(one)).at(0) ?? job.last_run ?? undefined;
   const skip = latestSkip(recent, run);
   /** @type {Finding[]} */
@@ -112,7 +114,8 @@ function latestSkip(recent, run) {
  * @param {Api.Run} run @param {Api.Run | undefined} latest @returns {Generator<Finding>}
  */
 function* unsuccessfulFindings(run, latest) {
-  if (!["DEAD_LETTER", "FAILED", "CANCELLED"].includes(run.outcome ?? ""))
+  if (!run.outcome) yield ["UNKNOWN", "too many runs have followed its latest tick to check them all"];
+  else if (!["DEAD_LETTER", "FAILED", "CANCELLED"].includes(run.outcome))
     yield ["RETRYING", run.error || "an attempt has failed"];
   else if (run.execution_id !== latest?.execution_id) yield runFinding(run);
 }

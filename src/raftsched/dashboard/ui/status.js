@@ -29,6 +29,7 @@ const LOOKS = {
   THROTTLED: ["warn", "clock"],
   DRAINING: ["warn", "pause"],
   UNPROTECTED: ["warn", "warning"],
+  UNKNOWN: ["warn", "warning"],
   LEASE_LOST: ["warn", "warning"],
   UPSTREAM_FAILED: ["warn", "skip"],
   TICK_SKIPPED: ["warn", "skip", "Skipped"],

@@ -150,3 +150,15 @@ def test_the_unit_spares_running_commands_and_quotes_its_paths(tmp_path: Path) -
     assert "--drain-in-background\n" in unit
     assert f'"--state-dir={tmp_path}/100%% $$a/var/lib/raftsched-host"' in unit
     assert service.installed_user() == own_account().name
+
+
+def test_hosts_lists_the_namespace_of_its_token(site: Site) -> None:
+    with site.client() as admin:
+        admin.create("h", name="report", cron="@yearly", namespace="team")
+    created = site.admin("token", "create", "--role", "viewer", "--namespace", "team", "--json", "team-viewer")
+    token = json.loads(created.stdout)["token"]
+    variables = {"NODES": site.node, "TLS_AUTHORITY": str(site.files.authority), "TOKEN": token}
+    done = CliRunner().invoke(
+        main, ["hosts", "--json"], env={f"RAFTSCHED_{name}": value for name, value in variables.items()}
+    )
+    assert [one["job_name"] for one in json.loads(done.stdout)["jobs"]] == ["report"]

@@ -53,6 +53,11 @@ def newest_first(
     return heapq.merge(*scans, key=attrgetter("position"), reverse=True)
 
 
+def by_index(view: View, wanted: ExecutionFilter, newest_id: int) -> Iterator[Progress[int]]:
+    """Like `newest_first`, but uses the execution index even if the filter names a job, and so skips its successes."""
+    return _Search(view, ExecutionMatcher(view, wanted)).scan(newest_id)
+
+
 def of_job(view: View, wanted: ExecutionFilter, link: int, *, only_waiting: bool = False) -> Iterator[Progress[int]]:
     """Scans the history of the filter's job, from its execution `link` back."""
     return _scan_history(view, ExecutionMatcher(view, wanted, only_waiting=only_waiting), wanted.job_id, link)
