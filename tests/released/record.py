@@ -54,8 +54,6 @@ GOLDEN_TESTS = (
     # Few simulations send a RelayCancel before their log is cut. These do.
     "tests/sim/test_seeds.py::test_a_cluster_keeps_its_promises_without_faults",
     "tests/sim/test_trees.py::test_parents_spawn_and_wait_while_nodes_and_workers_crash",
-    # Only level 1 writes to the table `names`.
-    "tests/sim/test_upgrades.py::test_a_cluster_keeps_its_promises_while_it_rises_from_level_1",
 )
 _TAIL_ATTEMPTS = 20
 

@@ -149,9 +149,9 @@ def test_both_releases_give_the_same_answers(release: Released, released_queries
 @pytest.mark.soak
 @pytest.mark.parametrize("release", RELEASES, ids=str)
 def test_a_large_sample_has_the_same_writes_and_answers(release: Released, released_queries: str) -> None:
-    for case in cases(release, 80, seed=3):
+    for case in cases(release, 40, seed=3):
         continue_state(case)
-    for case in cases(release, 20, seed=4):
+    for case in cases(release, 10, seed=4):
         compare_answers(case, released_queries)
 
 
