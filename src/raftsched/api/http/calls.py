@@ -13,7 +13,9 @@ from google.rpc import status_pb2
 
 from raftsched.api.access.identities import AUTHORIZATION_KEY
 from raftsched.api.calls.callers import CALLER_KEY, PERSON_PROPERTY
+from raftsched.api.calls.large_responses import Download
 from raftsched.api.calls.local_handlers import LocalHandlers, Metadata
+from raftsched.api.http.connection import connection_of
 from raftsched.api.http.problems import problem_of_status
 from raftsched.api.server import ApiServer
 from raftsched.v1.access_pb2 import Grant
@@ -28,7 +30,7 @@ class CallContext:
     address: str
     metadata: Metadata = field(repr=False)
     # Tells the connections from one address apart, as gRPC's `peer` does by their ports.
-    connection: object = None
+    connection: Download | None = None
     # The user name that a trusted proxy has sent; empty if there is none.
     person: str = ""
     # `port_tokens` has the grants of the read and write tokens that are valid only on this HTTP port, by token hash.
@@ -66,7 +68,7 @@ def context_of(request: web.Request) -> CallContext:
     metadata = [(key, text) for key in _PASSED_ON if (text := request.headers.get(key)) and text.isascii()]
     if name := request.headers.get(CALLER_KEY):
         metadata.append((CALLER_KEY, quote(name, safe="%", errors="replace")))
-    return CallContext(request.remote or "", metadata, connection=request.protocol)
+    return CallContext(request.remote or "", metadata, connection=connection_of(request))
 
 
 class LocalCalls:

@@ -1,21 +1,36 @@
 """The responses to reads share a budget of memory, which no client can use up."""
 
 import asyncio
+import socket
+import ssl
+import sys
 from collections.abc import AsyncIterator, Iterable
 from contextlib import AsyncExitStack
+from pathlib import Path
 from typing import Any
 
 import pytest
+from h2.connection import H2Connection
+from h2.settings import SettingCodes
+from yarl import URL
 
 from raftsched.api.calls import large_responses
-from raftsched.api.calls.large_responses import BUDGET_BYTES, DIVISOR, SMALL_BYTES, LargeResponses
+from raftsched.api.calls.large_responses import (
+    BUDGET_BYTES,
+    DIVISOR,
+    SMALL_BYTES,
+    STALLED_CHECKS,
+    Download,
+    LargeResponses,
+)
 from raftsched.api.http.calls import CallContext
 from raftsched.client import Client, JobSpec
 from raftsched.v1.execution_pb2 import GetResultResponse
-from raftsched.v1.job_pb2 import ListJobsRequest
+from raftsched.v1.job_pb2 import GetJobRequest, ListJobsRequest
 from tests.unit.api.http.support import serving_http
 from tests.unit.api.support import Api
-from tests.waiting import eventually
+from tests.unit.raft.callers import make_certificate
+from tests.waiting import DEADLINE_S, eventually
 
 MIB = 1 << 20
 
@@ -36,16 +51,16 @@ class Calls:
         await asyncio.sleep(0)
         return tasks
 
-    async def read(self, client: str, size_bytes: int) -> GetResultResponse:
+    async def read(self, client: str, size_bytes: int, connection: Download | None = None) -> GetResultResponse:
         async def behaviour(_request: None, _context: object) -> GetResultResponse:
             return GetResultResponse(result=bytes(size_bytes))
 
-        context: Any = CallContext(client, ())
+        context: Any = CallContext(client, (), connection)
         return await self.responses.read(behaviour, None, context)
 
-    async def _call(self, client: str, size_bytes: int) -> None:
+    async def _call(self, client: str, size_bytes: int, connection: Download | None = None) -> None:
         task = asyncio.current_task()
-        self.unsent[task] = len((await self.read(client, size_bytes)).result)
+        self.unsent[task] = len((await self.read(client, size_bytes, connection)).result)
         try:
             await asyncio.Event().wait()
         finally:
@@ -136,3 +151,98 @@ async def test_stalled_downloads_do_not_delay_the_other_users_of_their_proxy(api
             await stalled.enter_async_context(http.raw(request))
         await eventually(lambda: len(responses._held_by) == 5, "each download has its turn")
         assert (await http.ok(f"GET /api/jobs/{job.id}"))["handler"] == "h"
+
+
+def request_for(protocol: str, job_id: int) -> bytes:
+    if protocol != "grpc":
+        return f"GET /api/jobs/{job_id} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode()
+    client, message = H2Connection(), GetJobRequest(id=job_id).SerializeToString()
+    client.initiate_connection()
+    client.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 16 * MIB})
+    client.increment_flow_control_window(16 * MIB)
+    headers = {":method": "POST", ":scheme": "http", ":authority": "localhost"}
+    headers |= {":path": "/raftsched.v1.JobService/GetJob", "content-type": "application/grpc", "te": "trailers"}
+    client.send_headers(1, [*headers.items()])
+    client.send_data(1, len(message).to_bytes(5) + message, end_stream=True)
+    return client.data_to_send()
+
+
+def download(port: int, request: bytes, trust: ssl.SSLContext | None) -> socket.socket:
+    """Sends the request on a connection that receives little more than the test reads."""
+    reader = socket.socket()
+    reader.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+    reader.settimeout(DEADLINE_S)
+    reader.connect(("127.0.0.1", port))
+    reader = trust.wrap_socket(reader, server_hostname="127.0.0.1") if trust else reader
+    reader.sendall(request)
+    return reader
+
+
+def receive(reader: socket.socket, size_bytes: int) -> None:
+    while size_bytes:
+        data = reader.recv(size_bytes)
+        assert data, "the node has closed the connection"
+        size_bytes -= len(data)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells a socket's progress")
+@pytest.mark.parametrize("protocol", ["grpc", "http", pytest.param("https", marks=pytest.mark.suite("long"))])
+async def test_a_stalled_reader_loses_its_turn_to_a_waiting_one_and_a_slow_reader_does_not(
+    api: Api, sdk: Client, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, protocol: str
+) -> None:
+    # There is room for two turns, and the test makes the checks.
+    monkeypatch.setattr(large_responses, "BUDGET_BYTES", 8 * MIB)
+    monkeypatch.setattr(large_responses, "CHECK_EVERY_S", 3600)
+    responses = api.server.interceptor._large_responses
+    responses._held_bytes = 3 * MIB
+    job = await sdk.create("h", payload=bytes(4 * MIB), delay=60)
+    settings: dict[str, Any] = {}
+    if protocol == "https":
+        directory = make_certificate(tmp_path / "node", "IP:127.0.0.1")
+        settings = {"certificate": directory / "certificate.pem", "key": directory / "key.pem"}
+    trust = ssl.create_default_context(cafile=settings["certificate"]) if settings else None
+    async with serving_http(api, **settings) as http, AsyncExitStack() as readers:
+        port = URL(f"//{api.address}" if protocol == "grpc" else http.url).port or 0
+        for _ in range(2):
+            slow = readers.enter_context(await asyncio.to_thread(download, port, request_for(protocol, job.id), trust))
+            await asyncio.to_thread(receive, slow, 16 << 10)
+        stalled_call, slow_call = responses._turns
+
+        async def check() -> None:
+            await asyncio.to_thread(receive, slow, 16 << 10)
+            responses.check()
+
+        while responses._turns[stalled_call].idle_checks < 2 * STALLED_CHECKS:
+            await check()
+        assert not stalled_call.done(), "it harms nobody yet"
+        waiting = asyncio.ensure_future(sdk.get(job.id))
+        await eventually(lambda: responses._waiting, "a read waits")
+        await check()
+        await eventually(waiting.done, "the read has its turn")
+        assert (stalled_call.done(), slow_call.done(), waiting.result().id) == (True, False, job.id)
+        await asyncio.to_thread(receive, slow, 3 * MIB)
+
+
+class Stalled:
+    """A download that never progresses."""
+
+    def __init__(self, calls: Calls) -> None:
+        self.call = asyncio.create_task(calls._call("proxy", 4 * MIB, self))
+        calls.tasks.append(self.call)
+
+    def has_progressed(self) -> bool:
+        return False
+
+    def abort(self) -> None:
+        self.call.cancel()
+
+
+async def test_a_new_client_does_not_wait_until_each_earlier_one_has_stalled(
+    calls: Calls, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(large_responses, "CHECK_EVERY_S", 0)
+    stalled = [Stalled(calls) for _ in range(100)]
+    (new,) = await calls.start("new", [4 * MIB])
+    first = [*calls.unsent]
+    await eventually(lambda: new in calls.unsent, "the new client has its turn", every_s=0)
+    assert [one.call for one in stalled if one.call.done()] == first
