@@ -51,6 +51,33 @@ def test_set_a_limit_shows_the_one_that_exists(visitor: Visitor, shop: Shop, nam
     assert limits(shop, f"{name} inc") == [(f"{name} inc", 1, 0, 0, False)]
 
 
+def test_a_tenants_limit_starts_from_the_default(visitor: Visitor, shop: Shop, name: str) -> None:
+    shop.call("PUT", default := "limits/TENANT/*", concurrency=500, rate_per_s=200)
+    try:
+        visitor.open(shop.url, "limits")
+        visitor.press("Set a limit")
+        concurrency = visitor.dialog.get_by_label("Concurrent executions")
+        expect(concurrency).to_have_value("")
+        visitor.dialog.get_by_label("Applies to").select_option("Tenant")
+        visitor.fill("Name", name)
+        expect(concurrency).to_have_value("500")
+        visitor.sees("The default limit applies", within=visitor.dialog)
+        visitor.fill("Weight", "2")
+        shop.call("PUT", default, concurrency=400, rate_per_s=200)
+        save_in_vain(visitor, "Concurrent executions400")
+        visitor.confirm("Save")
+        assert limits(shop, name) == [(name, 400, 200, 200, False)]
+
+        visitor.press(f"Edit the limit on {name}")
+        visitor.fill("Concurrent executions", "")
+        shop.call("DELETE", f"limits/TENANT/{name}")
+        save_in_vain(visitor, "has been deleted")
+        visitor.confirm("Save")
+        assert limits(shop, name) == [(name, 0, 200, 200, False)]
+    finally:
+        shop.call("DELETE", default)
+
+
 def test_two_users_set_one_limit(visitor: Visitor, colleague: Visitor, shop: Shop, name: str) -> None:
     for user, concurrency in ((visitor, "3"), (colleague, "7")):
         user.open(shop.url, "limits")

@@ -20,6 +20,7 @@ import { facts, notice } from "../ui/layout.js";
  * @property {() => Promise<T[]>} load reads the latest state of everything that the dialog may save over
  * @property {T[]} [assumed] stands in for the result of `load`, so that the user can type at once
  * @property {(items: T[]) => T | undefined} find picks what a save would replace, which may depend on a typed name
+ * @property {(items: T[]) => T | undefined} [findDefault] picks what applies as long as `find` finds nothing
  * @property {(stored: T | undefined) => F} formOf
  * @property {Partial<Record<keyof F, string>>} labels the fields that a conflict lists, if they have changed
  * @property {(keyof F)[]} [sets] the fields that hold a set of words, which are merged word by word
@@ -45,17 +46,20 @@ export async function openEditor(editor) {
   const { title, noun, load, assumed, find, formOf, sets, verb = "Save", broad } = editor;
   const { user } = session;
   let items = assumed;
-  /** What the form shows, apart from the user's edits. */
+  const applying = () => find(items ?? []) ?? editor.findDefault?.(items ?? []);
+  /** What a save would replace, as far as the user knows. */
   let seen = find(items ?? []);
+  /** What the form shows, apart from the user's edits: `seen`, or else the default. */
+  let shown = applying();
   let opened = seen;
-  const values = formOf(seen);
+  const values = formOf(shown);
   /** @type {Map<string, Edit>} */
   const edits = new Map();
   // Each field that gets input keeps it, whichever stored values are shown later, unless the user undoes it. While the
   // name can change, a value that equals the stored one may be meant for another name.
   const form = new Proxy(values, {
     set(_, /** @type {string} */ name, mine) {
-      const stored = formOf(seen)[name];
+      const stored = formOf(shown)[name];
       if (mine === stored && (opened || !mine)) edits.delete(name);
       else edits.set(name, nextEdit(stored, mine, edits.get(name)));
       return Reflect.set(values, name, mine);
@@ -73,29 +77,28 @@ export async function openEditor(editor) {
 
   /** @param {T | undefined} stored */
   function show(stored) {
-    Object.assign(values, merge(edits, formOf(stored), stored && sets));
-    seen = stored;
+    [seen, shown] = [stored, applying()];
+    Object.assign(values, merge(edits, formOf(shown), shown && sets));
   }
   function body() {
     if (!items) return placeholder;
     // The user has typed another name.
-    if (find(items) !== seen) {
+    if (find(items) !== seen || applying() !== shown) {
       conflict = undefined;
       show(find(items));
     }
-    const exists =
-      !opened &&
-      seen &&
-      notice("busy", `This ${noun} exists already.`, "The form shows its settings, with your changes.");
-    return [editor.body(form, seen), conflict || exists];
+    const origin = seen ? `This ${noun} exists already.` : `The default ${noun} applies until you save.`;
+    const hint = !opened && shown && notice("busy", origin, "The form shows its settings, with your changes.");
+    return [editor.body(form, seen), conflict || hint];
   }
   async function submit() {
     items = await load();
     if (session.user !== user) return undefined;
     const named = find(items);
-    const [before, latest] = [formOf(seen), formOf(named)];
+    const [before, latest] = [formOf(shown), formOf(applying())];
     if (seen && !named) {
       seen = conflict = undefined;
+      shown = applying();
       for (const [name, mine] of Object.entries(values)) edits.set(name, { base: latest[name], mine });
       throw new Problem(409, `Nothing was saved, because the ${noun} has been deleted. ${verb} again to create it.`);
     }

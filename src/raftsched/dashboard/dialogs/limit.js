@@ -34,6 +34,8 @@ export function openLimitDialog(limit) {
     noun: "limit",
     load: () => latestItems("GET /api/limits", {}),
     find: (limits) => limits.find(({ scope, name }) => scope === target.scope && name === target.name),
+    // A tenant's own limit replaces the whole default.
+    findDefault: (limits) => limits.find(({ scope, is_default }) => is_default && scope === target.scope),
     formOf,
     labels: LABELS,
     body: (form) =>
