@@ -48,6 +48,29 @@ def test_cancel_asks_again_about_other_jobs(visitor: Visitor, shop: Shop, name: 
     assert [shop.get(f"jobs/{job}")["status"] for job in jobs] == ["SCHEDULED", "CANCELLED", "CANCELLED"]
 
 
+@pytest.mark.parametrize(
+    ("verb", "change", "status", "undo"),
+    [("Resume", "pause", "PAUSED", "resume"), ("Pause", "resume", "SCHEDULED", "pause")],
+)
+def test_an_action_that_can_be_undone_asks_again_too(
+    visitor: Visitor, shop: Shop, name: str, verb: str, change: str, status: str, undo: str
+) -> None:
+    name += f"-{undo}"
+    jobs = [shop.job(f"{name}-{number}", labels={"set": name}, run_at=from_now(days=9)) for number in range(2)]
+    shop.call("POST", f"jobs/{jobs[0]}:{change}")
+    shop.call("POST", f"jobs/{jobs[1]}:{undo}")
+    visitor.open(shop.url, f"jobs?status={status}&label=set%3D{name}")
+    visitor.press(verb)
+    visitor.sees("Found 1 ", within=visitor.dialog)
+    shop.call("POST", f"jobs/{jobs[1]}:{change}")
+    visitor.press(f"{verb} them", visitor.dialog)
+    visitor.sees("Found 2 ", "Nothing was changed", within=visitor.dialog)
+    assert [shop.get(f"jobs/{job}")["status"] for job in jobs] == [status] * 2
+    visitor.confirm(f"{verb} them")
+    finish_action(shop)
+    assert status not in [shop.get(f"jobs/{job}")["status"] for job in jobs]
+
+
 def test_a_growing_set_can_be_confirmed(visitor: Visitor, shop: Shop, name: str) -> None:
     jobs = [shop.job(f"{name}-{number}", labels={"set": name}, run_at=from_now(days=9)) for number in range(3)]
     shop.call("POST", f"jobs/{jobs[0]}:pause")

@@ -1,7 +1,7 @@
 // The dialog for a bulk action. It counts the items that match a filter, and starts the action when the user confirms.
 // Items that are created after the count are not affected, nor are later dead letters. Other items may begin to match,
-// so an action that cannot be undone counts again before it starts, and asks again if it finds more. The user cannot
-// confirm before the list behind the dialog shows the same filter.
+// so the dialog counts again before it starts the action, and asks again if it finds more. The user cannot confirm
+// before the list behind the dialog shows the same filter.
 
 import { change } from "../api/change.js";
 import { asProblem, call, Problem } from "../api/client.js";
@@ -155,7 +155,7 @@ async function openBulkDialog(kind, { list, ...selection }, about) {
     body,
     ready: () => !isCounting() && total() > 0 && (!needsCount() || form.count.trim() === String(total())),
     async submit() {
-      if (final && !form.later) await countAgain();
+      if (!form.later) await countAgain();
       await change("POST /api/bulk-actions", { ...request, ...counted.data, ...settings() }, workMs);
     },
   });
@@ -163,7 +163,8 @@ async function openBulkDialog(kind, { list, ...selection }, about) {
     const { newest_id, due_jobs } = counted.data;
     const latest = newCount();
     recount = latest;
-    await runCount(latest, { ...request, newest_id, due_jobs }, signal);
+    // This node may not have applied what somebody has just changed through another.
+    await runCount(latest, { ...request, newest_id, due_jobs, linearizable: true }, signal);
     recount = undefined;
     if (signal.aborted) throw new Problem(409, "Nothing was changed, because the dialog was closed during the count.");
     if (latest.problem) throw latest.problem;
