@@ -64,13 +64,13 @@ async def test_an_error_can_neither_command_the_terminal_nor_forge_a_record(
             (cause := OSError(payload.decode())).add_note(f"a note\n\n {payload.decode()}")
             raise (PlainFailure if is_plain else ValueError)(payload.decode()) from cause
 
-        entries = cluster.add("send", 2, payload="\x1b[2J\rno such user\nERROR forged \x9b\u202e".encode())
+        entries = cluster.add("send", 2, payload="\x1b[2J\rno such user\nERROR forged \x9b\u202e\u2028\u2029".encode())
         async with serving(worker):
             await cluster.until(lambda: cluster.states(entries) == {"FAILED"})
     text = caplog.handler.stream.getvalue()
-    assert "\\x1b[2J\\rno such user\n    ERROR forged \\x9b\\u202e" in text
+    assert "\\x1b[2J\\rno such user\n    ERROR forged \\x9b\\u202e\\u2028\\u2029" in text
     assert "1 more failures" in text
-    assert not {*"\x1b\r\x9b\u202e"} & {*text}
+    assert not {*"\x1b\r\x9b\u202e\u2028\u2029"} & {*text}
     assert "\nERROR forged" not in text
     if not is_plain:
         assert "following exception:\n\nTraceback (most recent call last):\n  File " in text
