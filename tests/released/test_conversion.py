@@ -135,7 +135,7 @@ def test_a_lone_node_says_what_it_waits_for_and_a_late_one_gets_a_snapshot(clust
     cluster.nodes[3].start()
     cluster.wait_serving()
     cluster.wait_level(levels.HIGHEST)
-    assert "snapshot installed" in "".join(node.log_path.read_text() for node in cluster.nodes.values())
+    assert "receiving snapshot" in cluster.nodes[3].log_path.read_text()
     require_waiting(cluster, waiting)
 
 
