@@ -92,6 +92,7 @@ def test_a_member_stops_if_its_settings_name_no_peers_again(single: Cluster) -> 
             single.empty_data_dir(1)
         first.start()
         assert REFUSAL in last_words(first)
+        assert "error: peers: names only this node" in last_words(first)
     first.command += peer_options(single)
     first.start()
     rejoins(single)

@@ -83,7 +83,7 @@ class NodeConfig:
         if self.node_id not in self.peers:
             raise InvalidField(f"must name this node ({self.node_id}) too", field="peers")
         if len(set(self.peers.values())) != len(self.peers):
-            raise InvalidField("two nodes have the same address", field="peers")
+            raise InvalidField("gives two nodes the same address", field="peers")
         for node_id, address in self.peers.items():
             _check_address(address, f"peers[{node_id}]")
         for node_id, address in self.routes.items():
@@ -115,4 +115,4 @@ def _check_address(address: str, field_name: str) -> None:
     """Raises InvalidField unless `address` is "host:port" or "[v6]:port"."""
     host, port = split_address(address)
     if not host or port == NO_PORT:
-        raise InvalidField(f"{address!r} is not host:port", field=field_name)
+        raise InvalidField(f"is {address!r}, which is not host:port", field=field_name)

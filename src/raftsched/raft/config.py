@@ -104,7 +104,7 @@ class RaftConfig:
         if self.node_id not in self.peers:
             raise InvalidField(f"must name this node ({self.node_id}) too", field="peers")
         if min(self.peers) < 1:
-            raise InvalidField("node ids start at 1", field="peers")
+            raise InvalidField("must have node ids from 1 on", field="peers")
         if self.heartbeat_ms < 1 or self.election_timeout_min_ms <= 3 * self.heartbeat_ms:
             raise InvalidField("must be more than three heartbeats", field="election_timeout_min_ms")
         if self.election_timeout_max_ms <= self.election_timeout_min_ms:
