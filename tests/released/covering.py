@@ -1,9 +1,9 @@
 """Chooses the golden logs that CI replays: `python -m tests.released.covering` rewrites covering.json.
 
 A change that lacks its gate alters a digest only in a log that runs the changed line at a released level. So for each
-level, the chosen logs together run every line of the package that any candidate runs at that level. The archive counts as
-part of the package. The candidates are one log of each scenario. The logs of simulations are always chosen, since they
-also vary the order of commands.
+level, the chosen logs together run every line of the package that any candidate runs at that level. The archive counts
+as part of the package. The candidates are one log of each scenario. The logs of simulations are always chosen, since
+they also vary the order of commands.
 
 The command takes several minutes, and needs Python 3.12 or newer for `sys.monitoring`.
 """
