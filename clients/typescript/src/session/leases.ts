@@ -108,7 +108,7 @@ export class Leases {
     return false;
   }
 
-  onBatch(received: Batch, connection: number): void {
+  onBatch(received: Batch, connection: number, isDeclined = false): void {
     const { token } = received.header;
     const states = new LeaseStates(received.size);
     const waitMs = allowedWaitMs(received.shortestRunTimeoutMs());
@@ -128,14 +128,9 @@ export class Leases {
         failure: undefined,
       });
     }
+    // The handlers' thread gets even a declined batch, for its table of kinds (rule W47).
+    if (isDeclined) this.releaseWaiting();
     this.post({ kind: "batch", connection, firstSerial, encoded: received.encoded, states: states.memory });
-  }
-
-  /** Releases a batch that has just arrived, without offering it to the handlers. */
-  decline(received: Batch): void {
-    const released = Array.from({ length: received.size }, (_, index) => received.executionId(index));
-    const [{ token }, states] = [received.header, new LeaseStates(received.size)];
-    this.#batches.add({ token, states, receivedMs: nowMs(), received, waitMs: 0, held: 0, released });
   }
 
   /** Handles a node's CancelExecution message, and returns whether the execution's handler has started. */

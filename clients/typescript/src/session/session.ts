@@ -9,7 +9,6 @@ import { RaftschedError } from "../errors.js";
 import type { Welcome } from "../gen/raftsched/v1/worker_pb.js";
 import { mask } from "../masking.js";
 import { MAX_PER_MESSAGE } from "./ack-buffer.js";
-import type { Batch } from "./batch.js";
 import { noticeSuspension, nowMs } from "./clock.js";
 import { type Demand, planCredit } from "./credit.js";
 import { Heartbeats } from "./heartbeats.js";
@@ -261,8 +260,9 @@ export class Session {
     if (!this.#streams.includes(stream)) return;
     if (kind === "batch") {
       stream.useCredit(value.size);
-      if (value.header.allowsLargeSteps) this.#leases.onBatch(value, connection);
-      else this.#awaitUpgrade(value);
+      const isTooOld = !value.header.allowsLargeSteps;
+      if (isTooOld) this.#awaitUpgrade();
+      this.#leases.onBatch(value, connection, isTooOld);
       if (value.header.wantsReceipt) {
         stream.add({ case: "receipt", value: { token: value.header.token } });
         this.#flush();
@@ -285,13 +285,12 @@ export class Session {
     this.#changed();
   }
 
-  /** Releases a lease that lacks features on which handlers rely, and asks for no work for a while. */
-  #awaitUpgrade(batch: Batch): void {
+  /** Asks for no work for a while, because a lease has lacked features on which handlers rely. */
+  #awaitUpgrade(): void {
     const text =
       "NODE_TOO_OLD: this worker runs nothing until every node is upgraded and none has [upgrade] hold = true";
     if (!this.#awaitsUpgradeUntilMs) this.#warn(text);
     this.#awaitsUpgradeUntilMs = nowMs() + UPGRADE_WAIT_MS;
-    this.#leases.decline(batch);
   }
 
   /**
