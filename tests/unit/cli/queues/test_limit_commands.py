@@ -103,4 +103,4 @@ async def test_the_list_warns_of_a_star_that_is_not_the_default(tmp_path: Path, 
     async with running_api(tmp_path) as api:
         listed = await asyncio.to_thread(CommandLine(api.address).run, "limit", "list")
     assert (listed.exit_code, "*" in listed.stdout) == (0, True)
-    assert listed.stderr.count("warning: The limit of the tenant *") == (0 if is_default else 1)
+    assert listed.stderr.count("the limit of the tenant *") == (0 if is_default else 1)
