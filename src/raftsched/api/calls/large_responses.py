@@ -5,6 +5,7 @@ hold only a fraction of what is still free. So no single client uses the budget 
 room for smaller ones.
 
 Many clients that stop reading would still hold up other large responses, so they are disconnected while calls wait.
+That concerns HTTP. A gRPC library reads every response, and the server's keepalive disconnects a frozen client.
 """
 
 import asyncio
@@ -13,7 +14,6 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from raftsched.api.access.guard import Behaviour
-from raftsched.api.calls.grpc_downloads import GrpcDownload, PeerSockets
 from raftsched.api.calls.grpc_types import RpcContext
 
 # A response up to this size is sent at once, and is not counted.
@@ -29,7 +29,7 @@ CHECK_EVERY_S = 1.0
 
 
 class Download(Protocol):
-    """The connection on which a response is sent: a `GrpcDownload`, or the HTTP port's `Connection`."""
+    """The HTTP connection on which a response is sent."""
 
     def has_progressed(self) -> bool:
         """False if sending waits for the client, which has received nothing since the previous call."""
@@ -45,7 +45,7 @@ class _Turn:
     # Identifies the call's connection.
     client: object
     size_bytes: int
-    # Set once the read has returned the response that is sent.
+    # Set once an HTTP read has returned the response that is sent.
     download: Download | None = None
     # The number of checks in a row that have found no progress.
     idle_checks: int = 0
@@ -66,7 +66,6 @@ class LargeResponses:
         self._waiting: dict[object, deque[_Turn]] = {}
         self._will_grant = False
         self._will_check = False
-        self._sockets = PeerSockets()
         # Whether the next pass over the waiting clients hands out the room of stalled ones.
         self._has_aborted = False
 
@@ -90,7 +89,7 @@ class LargeResponses:
             self._waiting.setdefault(turn.client, deque()).append(turn)
             await turn.granted
             response = await behaviour(request, context)
-        turn.download = connection or GrpcDownload(context.peer(), self._sockets)
+        turn.download = connection
         return response
 
     def _try_grant(self, turn: _Turn) -> bool:
@@ -140,7 +139,6 @@ class LargeResponses:
 
     def check(self) -> None:
         """Notes each download's progress, and aborts the stalled ones if calls wait."""
-        self._sockets.forget()
         for turn in self._turns.values():
             if turn.download is None:
                 continue

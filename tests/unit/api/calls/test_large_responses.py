@@ -10,8 +10,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from h2.connection import H2Connection
-from h2.settings import SettingCodes
 from yarl import URL
 
 from raftsched.api.calls import large_responses
@@ -26,7 +24,7 @@ from raftsched.api.calls.large_responses import (
 from raftsched.api.http.calls import CallContext
 from raftsched.client import Client, JobSpec
 from raftsched.v1.execution_pb2 import GetResultResponse
-from raftsched.v1.job_pb2 import GetJobRequest, ListJobsRequest
+from raftsched.v1.job_pb2 import ListJobsRequest
 from tests.unit.api.http.support import serving_http
 from tests.unit.api.support import Api
 from tests.unit.raft.callers import make_certificate
@@ -153,20 +151,6 @@ async def test_stalled_downloads_do_not_delay_the_other_users_of_their_proxy(api
         assert (await http.ok(f"GET /api/jobs/{job.id}"))["handler"] == "h"
 
 
-def request_for(protocol: str, job_id: int) -> bytes:
-    if protocol != "grpc":
-        return f"GET /api/jobs/{job_id} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode()
-    client, message = H2Connection(), GetJobRequest(id=job_id).SerializeToString()
-    client.initiate_connection()
-    client.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 16 * MIB})
-    client.increment_flow_control_window(16 * MIB)
-    headers = {":method": "POST", ":scheme": "http", ":authority": "localhost"}
-    headers |= {":path": "/raftsched.v1.JobService/GetJob", "content-type": "application/grpc", "te": "trailers"}
-    client.send_headers(1, [*headers.items()])
-    client.send_data(1, len(message).to_bytes(5) + message, end_stream=True)
-    return client.data_to_send()
-
-
 def download(port: int, request: bytes, trust: ssl.SSLContext | None) -> socket.socket:
     """Sends the request on a connection that receives little more than the test reads."""
     reader = socket.socket()
@@ -186,7 +170,7 @@ def receive(reader: socket.socket, size_bytes: int) -> None:
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells a socket's progress")
-@pytest.mark.parametrize("protocol", ["grpc", "http", pytest.param("https", marks=pytest.mark.suite("long"))])
+@pytest.mark.parametrize("protocol", ["http", pytest.param("https", marks=pytest.mark.suite("long"))])
 async def test_a_stalled_reader_loses_its_turn_to_a_waiting_one_and_a_slow_reader_does_not(
     api: Api, sdk: Client, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, protocol: str
 ) -> None:
@@ -202,9 +186,10 @@ async def test_a_stalled_reader_loses_its_turn_to_a_waiting_one_and_a_slow_reade
         settings = {"certificate": directory / "certificate.pem", "key": directory / "key.pem"}
     trust = ssl.create_default_context(cafile=settings["certificate"]) if settings else None
     async with serving_http(api, **settings) as http, AsyncExitStack() as readers:
-        port = URL(f"//{api.address}" if protocol == "grpc" else http.url).port or 0
+        port = URL(http.url).port or 0
+        request = f"GET /api/jobs/{job.id} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode()
         for _ in range(2):
-            slow = readers.enter_context(await asyncio.to_thread(download, port, request_for(protocol, job.id), trust))
+            slow = readers.enter_context(await asyncio.to_thread(download, port, request, trust))
             await asyncio.to_thread(receive, slow, 16 << 10)
         stalled_call, slow_call = responses._turns
 
