@@ -18,7 +18,7 @@ from raftsched.model.limits import DAY_MS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.failure_groups import failure_group_of
 from raftsched.state.queries.handovers import is_handover, waiting_retries
-from raftsched.state.queries.replaced_runs import busy_jobs, replaced_runs
+from raftsched.state.queries.replaced_runs import busy_jobs, replaced_runs, replacing_jobs
 from raftsched.state.queries.search.executions import chain, newest_first
 from raftsched.state.queries.search.progress import Found, take
 from raftsched.state.queries.unsuccessful_runs import History, has_failed, is_dead
@@ -115,8 +115,9 @@ def failing_jobs(view: View, now_ms: int, dead_letters: Sequence[int] = ()) -> F
         if jobs.get(job) is None:
             jobs[job] = FailingJob(job, handover, False, 0, _began_ms(handover[1]), False, is_retry=True)
     busy = [*islice(busy_jobs(view), MAX_FOUND + 1)]
-    for job in busy:
-        if jobs.get(job) is None and (replaced := replaced_runs(view, job)):
+    replacing = dict(replacing_jobs(view, busy))
+    for job, last_execution in replacing.items():
+        if jobs.get(job) is None and (replaced := replaced_runs(view, job, last_execution)):
             since_ms, workflow = rows.number_at(replaced[-1][1], rows.EXECUTION_FIRED_MS), _workflow_of(view, job)
             jobs[job] = FailingJob(job, replaced[0], True, workflow, since_ms, False, replaced=len(replaced))
     # A minor failure stands for its job only if no other failure does.
@@ -126,7 +127,8 @@ def failing_jobs(view: View, now_ms: int, dead_letters: Sequence[int] = ()) -> F
     # its budget even without failures. That alone does not make the result partial: a retry that it misses is found
     # among the FAILED executions if it fails again.
     is_partial = dead.next is not None or waiting.next is not None or len(in_flight.items) == MAX_FOUND
-    is_partial |= len(busy) > MAX_FOUND
+    # Nor do many busy jobs under other overlap policies.
+    is_partial |= len(busy) > MAX_FOUND and bool(replacing)
     work = dead.examined + waiting.examined + in_flight.examined + _FOUND_WORK * len(failed)
     work += cancelled.examined + _FOUND_WORK * len(cancelled.items) + retries.work
     work += _FOUND_WORK * (len(busy) + sum(history.links_read for history in histories.values()))

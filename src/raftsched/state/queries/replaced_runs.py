@@ -5,7 +5,7 @@ which the next one fires, and a person's cancel of such a run sets a flag or end
 only waiting keeps no trace of either.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from raftsched.model.transitions import TERMINAL
@@ -33,12 +33,17 @@ def busy_jobs(view: View) -> Iterator[int]:
         yield (job := keys.unpack_id(cursor.key()[: keys.ID_BYTES]))
 
 
-def replaced_runs(view: View, job: int) -> list[Found]:
+def replacing_jobs(view: View, jobs: Iterable[int]) -> Iterator[tuple[int, int]]:
+    """Yields those of the jobs that recur with the policy REPLACE, each with its newest execution."""
+    for job in jobs:
+        job_row = job_table.get(view, packed_job := keys.pack_id(job))
+        if job_row and _replaces(view, job_row[rows.JOB_PROFILE]) and is_recurring(view, packed_job, job_row):
+            yield job, rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
+
+
+def replaced_runs(view: View, job: int, newest: int) -> list[Found]:
     """Returns the job's latest replaced runs, newest first, if they make it a failing job. Otherwise returns none."""
-    job_row = job_table.get(view, packed_job := keys.pack_id(job))
-    if job_row is None or not _replaces(view, job_row[rows.JOB_PROFILE]) or not is_recurring(view, packed_job, job_row):
-        return []
-    links = islice(chain(view, job, rows.number_at(job_row, rows.JOB_LAST_EXECUTION)), MAX_LINKS)
+    links = islice(chain(view, job, newest), MAX_LINKS)
     replaced: list[Found] = []
     next_fired = b""
     for execution, execution_row, _ in links:

@@ -9,6 +9,8 @@ from raftsched.cli.hosts.statuses import RECENT_RUNS, HostStatus, Status, host_s
 from raftsched.client import ExecutionNotFound, IfRunning, OverlapPolicy, RetryPolicy
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.state.queries import unsuccessful_runs
+from raftsched.state.queries.failing import failing_jobs
+from raftsched.state.queries.replaced_runs import busy_jobs
 from raftsched.state.results import Leased
 from tests.unit.api.harness import Harness
 
@@ -191,6 +193,20 @@ async def test_runs_that_keep_being_replaced_are_failing_until_one_finishes(harn
     await replace_after(harness)
     await replace_after(harness)
     assert await failing(harness) == []
+
+
+@pytest.mark.parametrize("overlap", [OverlapPolicy.QUEUE, OverlapPolicy.REPLACE])
+async def test_many_busy_jobs_leave_the_search_partial_only_if_they_replace_their_runs(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, overlap: OverlapPolicy
+) -> None:
+    monkeypatch.setattr("raftsched.state.queries.failing.MAX_FOUND", 2)
+    for _ in range(3):
+        await harness.create(cron="@hourly", overlap=overlap)
+    start_next(harness)
+    harness.fire_after(hours=1)
+    with harness.core.store.read() as view:
+        assert len([*busy_jobs(view)]) == 3
+        assert failing_jobs(view, harness.core.machine.now_ms).is_partial == (overlap is OverlapPolicy.REPLACE)
 
 
 async def test_runs_that_never_start_are_failing_after_ten(harness: Harness) -> None:
