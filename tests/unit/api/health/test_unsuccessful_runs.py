@@ -203,10 +203,9 @@ async def test_many_busy_jobs_leave_the_search_partial_only_if_they_replace_thei
     for _ in range(3):
         await harness.create(cron="@hourly", overlap=overlap)
     start_next(harness)
-    harness.fire_after(hours=1)
-    with harness.core.store.read() as view:
-        assert len([*busy_jobs(view)]) == 3
-        assert failing_jobs(view, harness.core.machine.now_ms).is_partial == (overlap is OverlapPolicy.REPLACE)
+    view = harness.core.machine.view()
+    assert len([*busy_jobs(view)]) == 3
+    assert failing_jobs(view, harness.core.machine.now_ms).is_partial == (overlap is OverlapPolicy.REPLACE)
 
 
 async def test_runs_that_never_start_are_failing_after_ten(harness: Harness) -> None:
