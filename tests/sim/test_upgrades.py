@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from raftsched.model import levels
+from raftsched.model.errors import InvalidField
 from raftsched.node.upgrade import Upgrade
 from raftsched.state.commands import table
 from raftsched.state.context import ApplyContext
@@ -53,7 +54,15 @@ def test_a_row_that_is_written_before_its_level_is_noticed(monkeypatch: pytest.M
 
 
 def test_a_command_that_is_proposed_before_its_level_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(table.APPLY, "assign_shards")
+    assign_shards = table.APPLY["assign_shards"]
+
+    def as_a_new_command(context: ApplyContext, command: object) -> Result:
+        if context.level < levels.HIGHEST:
+            context.state.unintelligible += 1
+            raise InvalidField("names no operation that exists at this level", field="op")
+        return assign_shards(context, command)
+
+    monkeypatch.setitem(table.APPLY, "assign_shards", as_a_new_command)
     with pytest.raises(Violation, match="a command that is not behind its level"):
         simulate(1, settings=CALM)
 

@@ -367,7 +367,8 @@ def _check_results(ledger: Ledger, view: StateView) -> None:
         if stored == REMOVED_RESULT:
             ledger.archive.check_removed_result(execution, ledger.results.get(execution))
             continue
-        if stored and stored[0] != encoding_of(execution):
+        # Workers state no encoding for an empty result.
+        if stored and stored[0] != (encoding_of(execution) if stored[1:] else 0):
             raise Violation(f"the result of execution {execution} has the wrong encoding {stored[0]}")
         kept[execution] = stored[1:].decode()
     for execution in kept:
