@@ -78,7 +78,7 @@ def test_the_rules_hold_for_further_seeds(seed: int) -> None:
 
 @pytest.mark.suite("short")
 def test_a_fault_names_its_rule_its_seed_and_its_steps(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pausing, "is_pausable", lambda _context, job_row: job_row[rows.JOB_STATE] in pausing._PAUSABLE)
+    monkeypatch.setattr(pausing, "is_pausable", lambda job_row: job_row[rows.JOB_STATE] in pausing._PAUSABLE)
     fault = next(fault for seed in range(FIRST_MUTANT_SEED, 100) if (fault := trial.run(seed).faults.get(6)))
     assert str(fault).startswith(f"seed {fault.seed} breaks rule 6: UPSTREAM_FAILED can come back")
     assert any(verb in fault.steps[-1] for verb in ("pause", "resume"))
