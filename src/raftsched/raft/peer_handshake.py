@@ -173,6 +173,7 @@ class PeerListener:
         # handshake threads share this dict without a lock, so each access is a single atomic operation.
         self._handshakes: OrderedDict[int, socket.socket] = OrderedDict()
         self._is_stopped = False
+        self._listener: socket.socket | None = None
 
     def open(self) -> None:
         """Starts listening. Raises OSError if the address cannot be bound."""
@@ -186,6 +187,8 @@ class PeerListener:
 
     def close(self) -> None:
         self._is_stopped = True
+        if self._listener is None:
+            return
         # On Linux, only a shutdown interrupts the blocked `accept`. macOS refuses to shut a listening socket down, and
         # there the close interrupts it.
         with suppress(OSError):
@@ -208,6 +211,7 @@ class PeerListener:
                 time.sleep(LONGEST_BACKOFF_S)
 
     def _accept(self, number: int) -> None:
+        assert self._listener is not None
         connected, _ = self._listener.accept()
         if len(self._handshakes) >= MAX_PENDING_HANDSHAKES:
             with suppress(KeyError, OSError):

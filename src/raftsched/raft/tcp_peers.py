@@ -163,6 +163,8 @@ class TcpPeers(PeerTransport):
 
     def stop(self) -> None:
         """Stops listening, and closes all inbound and outbound connections."""
+        # The core thread may have ended before `start`, and would then leave the port bound.
+        self._listener.close()
         self._deliver(self._stop)
 
     def set_auth_methods(self, auth_methods: Sequence[PeerAuth]) -> None:
