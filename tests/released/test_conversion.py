@@ -4,16 +4,19 @@ import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+import grpc
 import pytest
 
-from raftsched.client import NodeNotReady, SyncClient
+from raftsched.client import NodeHealth, NodeNotReady, SyncClient
 from raftsched.model import levels
 from raftsched.node.conversion.archive import PACKAGE
 from raftsched.node.conversion.machine import STAND_IN
 from raftsched.v1 import job_pb2
+from tests.cluster.commands import command
 from tests.cluster.harness import SESSION_TTL_MS, Machine
 from tests.cluster.ledger import recorded_job, timestamp
 from tests.cluster.processes import now_ms
+from tests.cluster.raw_worker import Message, RawWorker
 from tests.released.mixed import NEW, MixedCluster
 from tests.released.releases import FIRST, FOURTH, PREVIOUS, SEVENTH, Released
 from tests.released.tails import kill_under_load, require_confirmed
@@ -142,11 +145,11 @@ def test_a_lone_node_says_what_it_waits_for_and_a_late_one_gets_a_snapshot(clust
 def require_refusal(cluster: MixedCluster, old: str, *options: str, saying: str) -> None:
     """Asserts that node 1 refuses to start with this release, and then still runs the old one."""
     assert cluster.nodes[1].terminate() == 0
-    command = cluster.nodes[1].command
+    old_command = cluster.nodes[1].command
     cluster.install(1, NEW, *options)
     assert saying in " ".join(cluster.refusal_to_start(1).split())
-    cluster.nodes[1].command = command
-    assert command[0] == old
+    cluster.nodes[1].command = old_command
+    assert old_command[0] == old
     cluster.nodes[1].start()
     cluster.wait_serving()
 
@@ -161,6 +164,8 @@ def test_a_node_does_not_start_beside_an_earlier_cluster(
     cluster.start_all(old, *options)
     create_waiting_jobs(cluster, 1)
     cluster.commit_states()
+    # An earlier start without any peer has left this behind.
+    (cluster.data_dir(1) / STAND_IN).mkdir()
     require_refusal(cluster, old, saying=f"node 2 runs raftsched {release}. {BOTH_WAYS}")
 
     cluster.nodes[1].kill()
@@ -186,8 +191,14 @@ def test_a_node_does_not_start_while_the_previous_release_migrates(cluster: Mixe
         until(lambda: all("disk is nearly full" in progress(cluster, one) for one in (1, 2)), "the conversion waits")
     with SyncClient([cluster.addresses[cluster.leader()]], timeout_s=2) as client:
         for call in (lambda: client.get(waiting[0]), lambda: list(client.list()), lambda: client.create("h")):
-            with pytest.raises(NodeNotReady):
+            with pytest.raises(NodeNotReady, match="is converting"):
                 call()
+        status = client.status()
+    assert (status.health, status.jobs) == (NodeHealth.CONVERTING, None)
+    # A worker must not learn that its session is lost.
+    with RawWorker(cluster.node(1)) as worker:
+        worker.send(Message(hello={"worker": "worker", "session": 1, "queues": ["default"]}))
+        assert worker.refusal().code() == grpc.StatusCode.UNAVAILABLE
     kill_nodes(cluster)
     cluster.start_all(NEW)
     require_waiting(cluster, waiting)
@@ -220,6 +231,11 @@ def test_an_empty_node_joins_the_previous_release_whose_log_begins_at_level_1(cl
     assert (CONVERTS in log, "snapshot" in log) == (True, False)
     cluster.operate("transfer", number)
     waiting += create_waiting_jobs(cluster, 10)
+    # The repaired node replays its own log, and so finds at once that it must convert.
+    assert cluster.nodes[number].terminate() == 0
+    command("repair", "--data", cluster.data_dir(number))
+    cluster.nodes[number].start()
+    cluster.wait_serving()
     require_waiting(cluster, waiting)
 
 

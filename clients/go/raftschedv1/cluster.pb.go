@@ -468,6 +468,8 @@ const (
 	NodeHealth_NODE_HEALTH_BEHIND NodeHealth = 7
 	// The node's disk or its core thread has hung for more than 3 s. The node refuses calls.
 	NodeHealth_NODE_HEALTH_STALLED NodeHealth = 8
+	// The node converts the data of an earlier release, and refuses calls until it has finished.
+	NodeHealth_NODE_HEALTH_CONVERTING NodeHealth = 9
 )
 
 // Enum value maps for NodeHealth.
@@ -482,6 +484,7 @@ var (
 		6: "NODE_HEALTH_JOINING",
 		7: "NODE_HEALTH_BEHIND",
 		8: "NODE_HEALTH_STALLED",
+		9: "NODE_HEALTH_CONVERTING",
 	}
 	NodeHealth_value = map[string]int32{
 		"NODE_HEALTH_UNSPECIFIED":  0,
@@ -493,6 +496,7 @@ var (
 		"NODE_HEALTH_JOINING":      6,
 		"NODE_HEALTH_BEHIND":       7,
 		"NODE_HEALTH_STALLED":      8,
+		"NODE_HEALTH_CONVERTING":   9,
 	}
 )
 
@@ -3201,7 +3205,7 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x17ALARM_KIND_DEAD_LETTERS\x10\x01\x12\x13\n" +
 	"\x0fALARM_KIND_DISK\x10\x02\x12\x1a\n" +
 	"\x16ALARM_KIND_NODE_BEHIND\x10\x04\x12\x1a\n" +
-	"\x16ALARM_KIND_NO_NEW_WORK\x10\x03*\xf9\x01\n" +
+	"\x16ALARM_KIND_NO_NEW_WORK\x10\x03*\x95\x02\n" +
 	"\n" +
 	"NodeHealth\x12\x1b\n" +
 	"\x17NODE_HEALTH_UNSPECIFIED\x10\x00\x12\x17\n" +
@@ -3212,7 +3216,8 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x18NODE_HEALTH_NOT_A_MEMBER\x10\x05\x12\x17\n" +
 	"\x13NODE_HEALTH_JOINING\x10\x06\x12\x16\n" +
 	"\x12NODE_HEALTH_BEHIND\x10\a\x12\x17\n" +
-	"\x13NODE_HEALTH_STALLED\x10\b*Q\n" +
+	"\x13NODE_HEALTH_STALLED\x10\b\x12\x1a\n" +
+	"\x16NODE_HEALTH_CONVERTING\x10\t*Q\n" +
 	"\bNodeRole\x12\x19\n" +
 	"\x15NODE_ROLE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fNODE_ROLE_VOTER\x10\x01\x12\x15\n" +

@@ -35,6 +35,7 @@ from raftsched.model.errors import (
     OutcomeUnknown,
     RaftschedError,
     ReadTimeout,
+    node_converts,
 )
 from raftsched.state.results import CreatedEach, Rejected, Result
 from raftsched.state.rules.requests.added_work import adds_work, is_repeated
@@ -54,7 +55,8 @@ MAX_CATCH_UP_WAIT_S = 1.0
 # The header of a read whose client would rather try another node than get a stale answer.
 PREFER_QUORUM_KEY = "raftsched-prefer-quorum"
 # The health states in which a node refuses every call, each with its error. Clients then try another node.
-SERVES_NOTHING: dict[int, type[RaftschedError]] = {
+SERVES_NOTHING: dict[int, Callable[[], RaftschedError]] = {
+    cluster_pb2.NODE_HEALTH_CONVERTING: node_converts,
     cluster_pb2.NODE_HEALTH_DIVERGED: NodeDiverged,
     cluster_pb2.NODE_HEALTH_STALLED: NodeNotReady,
 }

@@ -256,6 +256,7 @@ async def _run_with_fitting_machine(config: NodeConfig) -> None:
             await Node(config, engine_type, stop_asked).run()
             return
         except Unsettled:
+            logger.info("the data is of an earlier release, so the node loads the rules that convert it")
             engine_type = ConvertingEngine
         except Settled:
             logger.info("the data is converted")

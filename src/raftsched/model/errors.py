@@ -495,6 +495,10 @@ class CannotConvert(RaftschedError):
     reason = "CANNOT_CONVERT"
 
 
+def node_converts() -> NodeNotReady:
+    return NodeNotReady("This node is converting the data of an earlier release; try again when it has finished.")
+
+
 class OtherMachine(Exception):
     """The node must restart with another state machine; see node/conversion/."""
 

@@ -304,9 +304,10 @@ class Core:
             await self._call_on_core(lambda: None)
 
     async def session_exists(self, session: int) -> bool:
-        """Whether the worker session is open, by a linearizable read."""
+        """Whether the worker session is open, by a linearizable read. Raises the errors of `Store.read` too."""
         await self.read_barrier()
-        return session in self.machine.sessions
+        with self.store.read():
+            return session in self.machine.sessions
 
     def is_renewal_overdue(self, session: int) -> bool:
         """Whether, by this node's own state, the session has missed a heartbeat and has not expired yet.

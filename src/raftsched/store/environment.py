@@ -505,7 +505,7 @@ class Store:
             if self._closed:
                 raise NodeDraining()
             if self._is_placeholder and not allow_placeholder:
-                raise NodeNotReady("This node has discarded its outdated state, and is fetching the leader's.")
+                raise NodeNotReady("This node cannot read its state before it has fetched or converted it.")
             self._readers += 1
         try:
             with self._begin_reading() as txn:

@@ -86,6 +86,7 @@ class NodeHealth(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     NODE_HEALTH_JOINING: _ClassVar[NodeHealth]
     NODE_HEALTH_BEHIND: _ClassVar[NodeHealth]
     NODE_HEALTH_STALLED: _ClassVar[NodeHealth]
+    NODE_HEALTH_CONVERTING: _ClassVar[NodeHealth]
 
 class NodeRole(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -158,6 +159,7 @@ NODE_HEALTH_NOT_A_MEMBER: NodeHealth
 NODE_HEALTH_JOINING: NodeHealth
 NODE_HEALTH_BEHIND: NodeHealth
 NODE_HEALTH_STALLED: NodeHealth
+NODE_HEALTH_CONVERTING: NodeHealth
 NODE_ROLE_UNSPECIFIED: NodeRole
 NODE_ROLE_VOTER: NodeRole
 NODE_ROLE_LEARNER: NodeRole

@@ -113,6 +113,7 @@ COMMENTS = {
     'raftsched.v1.NodeHealth.NODE_HEALTH_JOINING': "The node is new or has lost its log, and still lacks committed changes. It is catching up from the other nodes, and does not add to the cluster's fault tolerance until it has done so.",
     'raftsched.v1.NodeHealth.NODE_HEALTH_BEHIND': 'The node has not caught up with the leader yet, or lags by more than 3 s.',
     'raftsched.v1.NodeHealth.NODE_HEALTH_STALLED': "The node's disk or its core thread has hung for more than 3 s. The node refuses calls.",
+    'raftsched.v1.NodeHealth.NODE_HEALTH_CONVERTING': 'The node converts the data of an earlier release, and refuses calls until it has finished.',
     'raftsched.v1.NodeRole': "A member's role in Raft.",
     'raftsched.v1.NodeRole.NODE_ROLE_VOTER': 'The node counts towards the quorum.',
     'raftsched.v1.NodeRole.NODE_ROLE_LEARNER': 'The node has not caught up yet. It counts neither in elections nor towards committing changes.',

@@ -106,7 +106,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
             figures = queue_figures(view, machine.queues, known.now_ms)
             ready = dict(machine.ready_by_queue) | {name: figures.stats(name).ready for name in figures.backlogs}
             queues = _queues(queue_names(view, MAX_QUEUES), ready, workers)
-        return cluster_pb2.GetStatusResponse(
+        status = cluster_pb2.GetStatusResponse(
             node=known.node_id,
             leader=known.leader_id or 0,
             has_quorum=known.has_quorum,
@@ -145,6 +145,10 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
                 sessions=other_rows.sessions,
             ),
         )
+        if known.health == cluster_pb2.NODE_HEALTH_CONVERTING:
+            # Without this field, the counts of 0 mean "unknown".
+            status.ClearField("kept")
+        return status
 
     def _alarms(self, known: ClusterView, dead_letters: int) -> list[cluster_pb2.Alarm]:
         return [

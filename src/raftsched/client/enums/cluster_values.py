@@ -14,6 +14,7 @@ class NodeHealth(StrEnum):
       nodes, and does not add to the cluster's fault tolerance until it has done so.
     * BEHIND: The node has not caught up with the leader yet, or lags by more than 3 s.
     * STALLED: The node's disk or its core thread has hung for more than 3 s. The node refuses calls.
+    * CONVERTING: The node converts the data of an earlier release, and refuses calls until it has finished.
     """
 
     __module__ = "raftsched.client.types.cluster_values"
@@ -27,6 +28,7 @@ class NodeHealth(StrEnum):
     JOINING = "JOINING"
     BEHIND = "BEHIND"
     STALLED = "STALLED"
+    CONVERTING = "CONVERTING"
 
 
 class NodeRole(StrEnum):

@@ -23,6 +23,7 @@ const LOOKS = {
   AWAITS_SIGNAL: ["busy", "clock"],
   AWAITS_SLEEP: ["busy", "clock", "Sleeping"],
   JOINING: ["busy", "clock"],
+  CONVERTING: ["busy", "clock"],
   BEHIND: ["warn", "clock"],
   RETRYING: ["warn", "retry"],
   PAUSED: ["warn", "pause"],

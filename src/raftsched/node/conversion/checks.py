@@ -28,12 +28,10 @@ AuthMethods = Callable[[], Sequence[PeerAuth]]
 
 
 def check_start(config: NodeConfig, level: int, auth_methods: AuthMethods) -> None:
-    """Raises CannotConvert, unless the conversion has begun before. `level` is that of the unsettled state.
+    """Raises CannotConvert. `level` is that of the unsettled state.
 
     It only reads the data directory, and may take as long as the members need to dial this node.
     """
-    if (config.data_dir / STAND_IN).exists():
-        return
     kind = f"of level {level}" if level < levels.LOWEST else "that is still migrating"
     subject = f"{config.data_dir} has data {kind}"
     if config.upgrade_hold and level < levels.LOWEST:
@@ -64,7 +62,11 @@ def _room(config: NodeConfig) -> int:
 
 
 def _running_earlier_release(config: NodeConfig, auth_methods: AuthMethods) -> tuple[int, Release] | None:
-    """Listens to the members that dial this node, and admits none. They dial again."""
+    """Listens to the members that dial this node, and admits none. They dial again.
+
+    A node that was killed while it replayed the old log of a cluster at the lowest level may continue beside it.
+    """
+    has_begun = (config.data_dir / STAND_IN).exists()
     hellos: queue.SimpleQueue[peer_pb2.Hello] = queue.SimpleQueue()
 
     def note(connection: PeerConnection, first: peer_pb2.PeerMessage) -> None:
@@ -80,7 +82,8 @@ def _running_earlier_release(config: NodeConfig, auth_methods: AuthMethods) -> t
             while unheard:
                 hello = hellos.get(timeout=max(0.0, end_s - time.monotonic()))
                 if (hello.cluster, hello.to) == (config.cluster_id, config.node_id):
-                    if (release := release_of(hello)).highest < levels.HIGHEST:
+                    release = release_of(hello)
+                    if release.lowest < levels.LOWEST or (release.highest < levels.HIGHEST and not has_begun):
                         return hello.node, release
                     unheard.discard(hello.node)
     return None

@@ -8,7 +8,7 @@ from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.dispatch.pending import OnResult
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.model.errors import NodeNotReady, Settled
+from raftsched.model.errors import Settled, node_converts
 from raftsched.node.conversion.machine import ConvertingMachine, open_stand_in
 from raftsched.node.engine import LONGEST_WAIT_S, Engine
 from raftsched.node.upgrade import set_level_command
@@ -23,7 +23,11 @@ LOG_EVERY_S = 5.0
 _TICKS_PER_ENTRY = 4
 _TICK_LIMIT = 2_000
 _NO_EXPIRY_MS = (1 << 32) - 1
-_CONVERTING = "This node is converting the data of an earlier release; try again when it has finished."
+_WORSE_THAN_CONVERTING = (
+    cluster_pb2.NODE_HEALTH_DIVERGED,
+    cluster_pb2.NODE_HEALTH_DRAINING,
+    cluster_pb2.NODE_HEALTH_NOT_A_MEMBER,
+)
 
 
 class ConvertingEngine(Engine):
@@ -71,7 +75,8 @@ class ConvertingEngine(Engine):
     def _obstacle(self) -> str:
         if self.disk_watch.is_any_tight and ADDING_CHECKSUMS in self.machine.left:
             return "a node's disk is nearly full: free some space, or enlarge it"
-        return "" if self.replica.has_quorum else "it needs a majority of the nodes, so start them with this release"
+        has_majority = self.replica.has_quorum or self.replica.membership.voters == {self._config.node_id}
+        return "" if has_majority else "it needs a majority of the nodes, so start them with this release"
 
     def _progress(self) -> str:
         machine, obstacle = self.machine, self._obstacle()
@@ -83,7 +88,7 @@ class ConvertingEngine(Engine):
         return f"{text}. It waits, because {obstacle}" if obstacle else text
 
     def submit(self, command: command_pb2.Command, ops: int, on_result: OnResult, **_options: object) -> None:  # noqa: ARG002
-        on_result(Rejected(NodeNotReady(_CONVERTING)))
+        on_result(Rejected(node_converts()))
 
     submit_for_caller = submit
 
@@ -94,4 +99,4 @@ class ConvertingEngine(Engine):
     @property
     def health(self) -> int:
         health = super().health
-        return cluster_pb2.NODE_HEALTH_BEHIND if health == cluster_pb2.NODE_HEALTH_SERVING else health
+        return health if health in _WORSE_THAN_CONVERTING else cluster_pb2.NODE_HEALTH_CONVERTING
