@@ -36,7 +36,7 @@ def test_plain_stubs_work_beside_a_large_job(shared_cluster: Cluster) -> None:
             assert lease.job_ids == [small]
             worker.ack(lease.token, *lease.execution_ids)
             assert "accepts payloads above 256 KiB" in client.get(large, linearizable=True).wait_reason
-            assert "start a worker of release 0.5.0" in str(client.explain(large)).lower()
+            assert "start a worker with this handler that accepts large payloads" in str(client.explain(large)).lower()
         client.cancel(large)
 
 

@@ -247,7 +247,8 @@ def reachable(path: Path, constants: tuple[tuple[Any, str, object], ...]) -> Ite
     with ExitStack() as stack:
         loop = _Loop()
         stack.callback(loop.close)
-        thread = SimpleNamespace(is_inherited=False, submit=loop.submit, close=lambda *_: None)
+        idle = dict.fromkeys(("close", "run_if_responsive"), lambda *_: None)
+        thread = SimpleNamespace(is_inherited=False, submit=loop.submit, **idle)
         local = (sync, "LoopThread", lambda: thread), (channels, "open_channel", lambda *_: _Channel(wire.node))
         # The fake channel has no streams, so creates are unary calls.
         for module, name, value in (*constants, *local, (channels, "_MAX_EXCHANGES", 0)):

@@ -322,8 +322,6 @@ def status_value(status: cluster_pb2.GetStatusResponse) -> cluster_values.Cluste
         **(counts if status.HasField("kept") else dict.fromkeys(counts)),
         clock_ahead=duration_value(status.clock_ahead) or None,
         clock_set_back_by=duration_value(status.clock_set_back_by) or None,
-        level=status.level or 1,
-        highest_level=status.highest_level or 1,
     )
 
 
