@@ -42,10 +42,6 @@ LIBRARY = """
     def call_library():
         return len(channel.unary_unary("/grpc.health.v1.Health/Check")(b"", timeout=30))
 """
-# A program's imports precede its first call.
-IMPORT_APP = """
-    from raftsched import App
-"""
 HANDLERS = """
     from raftsched import App
     from tests.cluster.senders.children import start_children
@@ -132,8 +128,8 @@ def shop(node: Cluster, tmp_path: Path) -> Shop:
     [
         pytest.param(SCRIPT, [HANDLERS, RUN], id="run"),
         pytest.param(SCRIPT, [HANDLERS, SERVE], id="serve"),
-        pytest.param(SCRIPT, [IMPORT_APP, CLIENT, HANDLERS, RUN], id="run after a client"),
-        pytest.param(SCRIPT, [IMPORT_APP, CLIENT, HANDLERS, SERVE], id="serve after a client"),
+        pytest.param(SCRIPT, [CLIENT, HANDLERS, RUN], id="run after a client"),
+        pytest.param(SCRIPT, [CLIENT, HANDLERS, SERVE], id="serve after a client"),
         pytest.param(SCRIPT, [IMPORT, HANDLERS, SERVE], id="serve after an import of gRPC"),
         pytest.param(COMMAND, [CLIENT, HANDLERS], id="command with a client"),
         pytest.param(COMMAND, [LIBRARY, CLIENT, HANDLERS], id="command with another library"),
@@ -188,7 +184,7 @@ def test_the_children_of_a_handler_in_the_test_kit_work(shop: Shop) -> None:
     assert str({"fork": 1, "executor": 1, "pool": 1, "preexec_fn": 1, "inherited": ""}) in shop.output()
 
 
-@pytest.mark.parametrize("earlier", [[LIBRARY], [LIBRARY, "\ndel channel\n"], [IMPORT, CLIENT], [CLIENT]])
+@pytest.mark.parametrize("earlier", [[LIBRARY], [LIBRARY, "\ndel channel\n"], [IMPORT, CLIENT]])
 def test_a_worker_refuses_to_fork_if_grpc_was_started_with_fork_support(shop: Shop, earlier: list[str]) -> None:
     shop.write(*earlier, HANDLERS, SERVE)
     outcomes = shop.outcomes(SCRIPT)
@@ -237,12 +233,6 @@ OPEN_CLIENT = """
     client = SyncClient()
     client.create("ignored", queue="unserved")
 """
-ASYNC_CLIENT = """
-    import asyncio
-    from raftsched import Client
-    client = Client()
-    asyncio.run(client.create("ignored", queue="unserved"))
-"""
 # The child opens its own channel: gRPC may fail the first call on an inherited connection.
 LIBRARY_IN_CHILD = """
     if not os.fork():
@@ -256,14 +246,12 @@ LIBRARY_IN_CHILD = """
 @pytest.mark.parametrize(
     "earlier",
     [
-        pytest.param([CLIENT, LIBRARY, "\ncall_library()\n"], id="closed client, library in both"),
-        pytest.param([OPEN_CLIENT, LIBRARY, "\ncall_library()\n"], id="open client, library in both"),
+        pytest.param([CLIENT], id="closed client"),
         pytest.param([OPEN_CLIENT], id="open client"),
-        pytest.param([ASYNC_CLIENT], id="asyncio client"),
-        pytest.param([IMPORT_APP, OPEN_CLIENT], id="open client beside an App"),
+        pytest.param([IMPORT, OPEN_CLIENT, LIBRARY, "\ncall_library()\n"], id="library imported first"),
     ],
 )
-def test_a_library_that_is_imported_after_a_clients_call_works_in_a_child(shop: Shop, earlier: list[str]) -> None:
+def test_a_library_works_in_the_child_of_a_program_with_a_client(shop: Shop, earlier: list[str]) -> None:
     shop.write(*earlier, LIBRARY_IN_CHILD)
     output = shop.output()
     assert "library 2" in output
@@ -289,8 +277,19 @@ def test_the_children_of_an_asyncio_client_with_idle_streams_do_not_crash(shop: 
 
         asyncio.run(main())
     """
-    shop.write(source)
+    shop.write(IMPORT, source)
     assert "codes {0}" in shop.output()
+
+
+def test_a_pool_replaces_its_processes_while_a_client_is_in_a_call(shop: Shop) -> None:
+    """The pool's own thread forks."""
+    source = """
+        import multiprocessing
+        with multiprocessing.get_context("fork").Pool(2, maxtasksperchild=1) as pool:
+            print("created", len([client.create("ignored", queue="unserved") for _ in pool.imap(abs, range(60))]))
+    """
+    shop.write(OPEN_CLIENT, source)
+    assert "created 60" in shop.output()
 
 
 def test_a_watch_continues_after_a_fork_and_the_childs_client_is_refused(shop: Shop) -> None:
@@ -312,14 +311,14 @@ def test_a_watch_continues_after_a_fork_and_the_childs_client_is_refused(shop: S
     assert "child 7 True" in shop.output()
 
 
-def test_a_fork_names_the_cure_if_a_client_has_turned_fork_support_off_for_an_app(shop: Shop) -> None:
+def test_a_fork_names_the_cure_if_a_library_was_imported_only_after_a_client_had_connected(shop: Shop) -> None:
     # A thread gets the name by which it is recognized only once it runs.
     wait = """
         from raftsched.client.transport.host import _grpc_has_threads
         from tests.waiting import until
         until(_grpc_has_threads, "gRPC's threads run")
     """
-    shop.write(IMPORT_APP, CLIENT, LIBRARY, wait, FORK_AND_CALL)
+    shop.write(CLIENT, LIBRARY, wait, FORK_AND_CALL)
     assert "GRPC_ENABLE_FORK_SUPPORT=1\nForkedWhileOpen\n" in shop.output()
     shop.environment["GRPC_ENABLE_FORK_SUPPORT"] = "1"
     assert "leader 1 library 2" in shop.output()

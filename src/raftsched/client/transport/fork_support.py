@@ -8,9 +8,9 @@ releases. The default is on, and neither value suits every process:
 * Without it, a child cannot use gRPC if the parent had any channel open. A pre-fork server depends on that if it loads,
   say, an OTLP exporter before it forks.
 
-So raftsched turns it off only for a worker. A client that starts gRPC does that on a later worker's behalf, if the
-program has imported the worker's class and no other code is likely to need fork support. The environment is then
-restored, because other programs make their own choice. If gRPC has started with fork support, a worker refuses to fork.
+So raftsched turns it off for a worker, and for a client if no other code is likely to need it. It then restores the
+environment, because other programs make their own choice. If other code has started gRPC with fork support, a worker
+refuses to fork.
 """
 
 import contextlib
@@ -31,7 +31,6 @@ VARIABLE = "GRPC_ENABLE_FORK_SUPPORT"
 _FIRST_CRASHING_RELEASE = (1, 80)
 # Modules that are loaded only in gunicorn, uWSGI and Celery's command.
 _PRE_FORK_SERVERS = ("gunicorn.arbiter", "uwsgi", "celery.bin.worker")
-_WORKER_MODULE = "raftsched.client.worker.app"
 _CHILDREN_CRASH = (
     "gRPC was started with its fork support before this worker, and would crash the forked child at random: start this"
     f" program with the environment variable {VARIABLE}=0"
@@ -45,8 +44,6 @@ _was_zero_at_import = False
 has_started = False
 # Whether fork support is known to be off. It is False if other code may have started gRPC first.
 is_off = False
-# Whether a client has turned fork support off for a worker that has not started yet, and perhaps never will.
-_awaits_worker = False
 _has_warned = False
 # The workers that are serving while fork support may be on.
 _exposed_workers: set[object] = set()
@@ -56,8 +53,7 @@ _is_on: bool | None = None
 
 def turn_off_fork_support() -> None:
     """Decides for a worker, before the application's code runs. That code can still change gRPC's other settings."""
-    global _has_set_variable, _awaits_worker
-    _awaits_worker = False
+    global _has_set_variable
     if not has_started and stand_in.current is None and VARIABLE not in os.environ:
         os.environ[VARIABLE] = "0"
         _has_set_variable = True
@@ -68,7 +64,7 @@ def importing_grpc() -> Iterator[None]:
     """Surrounds the import of gRPC. If that reads no settings, `start_grpc` decides again, with more knowledge."""
     global _was_zero_at_import
     is_first = "grpc" not in sys.modules
-    sets_variable = is_first and VARIABLE not in os.environ and _expects_worker()
+    sets_variable = is_first and VARIABLE not in os.environ and not _will_fork()
     if sets_variable:
         os.environ[VARIABLE] = "0"
     _was_zero_at_import |= is_first and os.environ.get(VARIABLE) == "0"
@@ -81,16 +77,15 @@ def importing_grpc() -> Iterator[None]:
 
 def start_grpc() -> None:
     """Makes gRPC read its settings. Call it before any other use of gRPC; only the first call has an effect."""
-    global has_started, is_off, _awaits_worker
+    global has_started, is_off
     if has_started or stand_in.current is not None:
         return
     with importing_grpc():
         import grpc
 
     is_shared = _other_code_uses(grpc)
-    if not is_shared and VARIABLE not in os.environ and _expects_worker():
+    if not is_shared and not _will_fork():
         turn_off_fork_support()
-        _awaits_worker = True
     is_zero = os.environ.get(VARIABLE) == "0"
     is_off = is_zero and _was_zero_at_import and not is_shared
     if is_zero and _has_set_variable:
@@ -108,12 +103,11 @@ def turn_off_in_new_processes() -> None:
 def warn_if_child_may_hang() -> None:
     """Call it before a fork that gRPC has not shut down for. Nothing shows whether the child will use gRPC."""
     global _has_warned
-    if _has_set_variable and not _has_warned and (_awaits_worker or _other_code_uses(sys.modules["grpc"])):
+    if _has_set_variable and not _has_warned and _other_code_uses(sys.modules["grpc"]):
         _has_warned = True
         logger.warning(
-            "gRPC's fork support is off, as App and Worker need it, so another gRPC library would hang in this forked"
-            ' child: start such a child with the method "spawn" or, if this process runs no worker, set the environment'
-            " variable %s=1",
+            "gRPC's fork support is off, so another gRPC library would hang in this forked child: start such a child"
+            ' with the method "spawn" or, if this process runs no worker, set the environment variable %s=1',
             VARIABLE,
         )
 
@@ -150,10 +144,9 @@ def _other_code_uses(grpc: ModuleType) -> bool:
     return False
 
 
-def _expects_worker() -> bool:
-    """Whether a worker may start in this process. The master of a pre-fork server leaves that to its children."""
-    is_master = any(name in sys.modules for name in _PRE_FORK_SERVERS) and not system.is_forked_worker()
-    return _WORKER_MODULE in sys.modules and not is_master
+def _will_fork() -> bool:
+    """Whether this is the master of a pre-fork server. Its application may yet import a library that uses gRPC."""
+    return any(name in sys.modules for name in _PRE_FORK_SERVERS) and not system.is_forked_worker()
 
 
 @functools.cache
