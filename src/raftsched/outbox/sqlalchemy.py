@@ -7,6 +7,7 @@ See docs/outbox.md.
 import asyncio
 import contextlib
 import weakref
+from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from datetime import timedelta
 from operator import attrgetter
@@ -89,8 +90,9 @@ class Outbox:
 
         It also takes the results of `NamedSchedule.prepare`, `Task.prepare_unschedule` and their like.
 
-        With a `request_id`, a transaction that the application repeats creates no duplicate job. Raises InvalidField
-        for an invalid job, and for a session in which the job could outlive a rollback, such as one in autocommit mode.
+        With a `request_id`, a transaction that the application repeats creates no duplicate job. It overrides the
+        ids that `Task.using` has set. Raises InvalidField for an invalid job, and for a session in which the job could
+        outlive a rollback, such as one in autocommit mode.
         """
         if not isinstance(session, Session | scoped_session | sql.Connection):
             raise InvalidField("must be a Session or a Connection; for an AsyncSession, await aadd", field="session")
@@ -162,10 +164,19 @@ class Outbox:
 
     def _rows(self, jobs: Sequence[Addable], request_id: str | None) -> list[dict[str, Any]]:
         changes = [job for job in jobs if isinstance(job, OutgoingSchedule)]
-        specs = [
-            job.spec if isinstance(job, TaskCall) else job for job in jobs if not isinstance(job, OutgoingSchedule)
-        ]
-        return [*new_rows(specs, self._namespace, request_id), *schedule_rows(changes, request_id)]
+        # The jobs that share a request id are one send. Each is stored under its position in `jobs`.
+        sends = defaultdict[str | None, dict[int, JobSpec]](dict)
+        for position, job in enumerate(jobs):
+            if isinstance(job, TaskCall):
+                sends[job.request_id if request_id is None else request_id][position] = job.spec
+            elif not isinstance(job, OutgoingSchedule):
+                sends[request_id][position] = job
+        rows = {
+            position: row
+            for shared_id, specs in sends.items()
+            for position, row in zip(specs, new_rows([*specs.values()], self._namespace, shared_id), strict=True)
+        }
+        return [*(rows[position] for position in sorted(rows)), *schedule_rows(changes, request_id)]
 
 
 def _flush(session: Session | scoped_session[Any]) -> None:

@@ -72,6 +72,12 @@ class RelayCases(RelayContract, WithDatabase):
         self.write(*first, request_id="order-1")
         assert (self.relay().hand_over(), self.schedules()) == (7, {"digest@ada": 2})
 
+    def test_a_repeated_transaction_keeps_the_request_ids_of_its_calls(self):
+        order, other = (ship.using(request_id=one, delay=60) for one in ("order-1", "order-2"))
+        for _ in range(2):
+            self.write(order.prepare(1), other.prepare(2), order.prepare(3), ship.using(delay=60).prepare(4))
+        assert (self.relay().hand_over(), len(self.cluster.jobs())) == (8, 5)
+
     def relay(self, **timing):
         return outbox.relay(self.engine, self.client(), **timing)
 

@@ -256,6 +256,11 @@ class TaskCall(Generic[R_co]):
     task: Task[..., R_co]
     spec: JobSpec
 
+    @property
+    def request_id(self) -> str | None:
+        """The request id that `Task.using` has set, if any."""
+        return self.task._request_id
+
 
 class Sent(Generic[R_co]):
     """The handle of a sent task's job, with which the caller can follow, signal or cancel the job.
@@ -426,7 +431,7 @@ def _outgoing(
         if not isinstance(call, TaskCall):
             raise InvalidField(f"is a {type(call).__name__}; give task.prepare(...)", field=f"calls[{index}]")
         # Silently ignoring a call's own request_id or sender could duplicate jobs, or bypass an outbox.
-        if call.task._request_id not in (None, request_id) or call.task._sender not in (None, sender):
+        if call.request_id not in (None, request_id) or call.task._sender not in (None, sender):
             raise InvalidField("give request_id and sender to send_many, for all calls", field=f"calls[{index}]")
     generated = origin._releasable_id(sender) if request_id is None and calls else None
     outgoing = Outgoing([call.spec for call in calls], generated or checked_request_id(request_id), origin)
