@@ -144,6 +144,8 @@ REMOVED = {
     *(f"Children.{name}_async" for name in ["results", "failed", "cancel"]),
     "Draining.wait_async",
 }
+# The classes that only the SDK constructs.
+_OWN_CONSTRUCTORS = {"call Children"}
 
 
 def breaks(old: dict[str, Any], new: dict[str, Any]) -> list[str]:
@@ -154,7 +156,7 @@ def breaks(old: dict[str, Any], new: dict[str, Any]) -> list[str]:
 
 def _is_removed(name: str) -> bool:
     public_name = name.partition(" ")[2]
-    return public_name in REMOVED or public_name.partition(".")[0] in REMOVED
+    return name in _OWN_CONSTRUCTORS or public_name in REMOVED or public_name.partition(".")[0] in REMOVED
 
 
 def _break(name: str, old: Any, new: Any) -> str:

@@ -70,8 +70,9 @@ class Tables:
     of all writes), so neither may change. Two tables have outdated names on disk, and the code reaches them through the
     properties below.
 
-    `ready`, `suspects` and `mixed_runs` are empty in a settled state, and no command reads `crew_turns`. They remain
-    because their positions count, and because a copy of any release's state must have all its rows.
+    `ready`, `suspects` and `mixed_runs` are empty in a settled state, and no command reads the table after
+    `session_handlers`. They remain because their positions count, and because a copy of any release's state must have
+    all its rows.
     """
 
     jobs: lmdb._Database

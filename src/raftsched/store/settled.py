@@ -15,8 +15,8 @@ from raftsched.store.jobs.dependency_rows import WorkKind
 ADDING_CHECKSUMS = "adding checksums"
 # The rows in which the migrations keep their positions: the table, the key, and the work that is left.
 _POSITIONS = (
-    ("census", b"\x05", "counting jobs"),
-    ("census", b"\x06", "counting dead letters"),
+    ("stored_counts", b"\x05", "counting jobs"),
+    ("stored_counts", b"\x06", "counting dead letters"),
     ("meta", b"unindexed_executions", "indexing executions"),
     ("meta", b"outdating", "marking outdated dead letters"),
     ("meta", b"hiding_in_audit", "removing search texts from the audit trail"),

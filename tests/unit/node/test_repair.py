@@ -14,6 +14,7 @@ from raftsched.raft import log_records
 from raftsched.raft.log import RaftLog
 from raftsched.state.machine import Machine
 from raftsched.store.environment import Store
+from tests.unit.levels import raise_level
 from tests.unit.node.engines import open_engine
 
 ENTRIES = 20
@@ -28,7 +29,8 @@ def data_dir(tmp_path: Path) -> Path:
         log.append(index, 3, b"entry %d" % index * 30)
     log.flush()
     log.close()
-    machine = Machine(Store(tmp_path / "state"), node_id=1)
+    raise_level(store := Store(tmp_path / "state"))
+    machine = Machine(store, node_id=1)
     for index in range(1, ENTRIES + 1):
         machine.apply_entry(index, 3, b"")
     machine.commit()
@@ -122,7 +124,7 @@ def test_an_empty_directory_is_left_alone(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("module", "constant", "name", "message"),
     [
-        (levels, "HIGHEST", "state", "is at level 1"),
+        (levels, "HIGHEST", "state", f"is at level {levels.HIGHEST}"),
         (log_records, "FORMAT", "log", "has format 2, this version reads 0"),
     ],
 )

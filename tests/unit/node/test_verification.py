@@ -27,6 +27,7 @@ from raftsched.store.environment import TABLE_NAMES, Store
 from raftsched.v1 import cluster_pb2
 from tests.snapshots import write_snapshot
 from tests.unit.dispatch.support import ManualClock
+from tests.unit.levels import raise_level
 from tests.unit.node.listeners import NullListener
 from tests.unit.raft.support import MemoryTransport
 from tests.unit.state.support.machines import START_MS, create_command
@@ -74,6 +75,7 @@ class Node:
 
     def __init__(self, directory: Path, *, members: int = 3) -> None:
         self.store = Store(directory / "state")
+        raise_level(self.store)
         self.machine = Machine(self.store, node_id=1)
         self.log = RaftLog(directory / "log")
         self.log.set_term(1, 1)
