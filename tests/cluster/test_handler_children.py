@@ -233,11 +233,12 @@ OPEN_CLIENT = """
     client = SyncClient()
     client.create("ignored", queue="unserved")
 """
-# The child opens its own channel: gRPC may fail the first call on an inherited connection.
+# The child needs a connection of its own: gRPC may fail the first call on an inherited one, which equal channels share.
 LIBRARY_IN_CHILD = """
     if not os.fork():
         import grpc
-        channel = grpc.insecure_channel(os.environ["RAFTSCHED_NODES"], [("grpc.enable_http_proxy", 0)])
+        options = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
+        channel = grpc.insecure_channel(os.environ["RAFTSCHED_NODES"], options)
         os._exit(len(channel.unary_unary("/grpc.health.v1.Health/Check")(b"", timeout=30)))
     print("library", os.waitstatus_to_exitcode(os.wait()[1]))
 """
