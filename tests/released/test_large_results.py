@@ -6,31 +6,37 @@ import random
 import lmdb
 import pytest
 
-from raftsched.client import Client, JobSpec, Worker
+from raftsched.client import Client, JobSpec
 from tests.released.mixed import NEW, MixedCluster
 from tests.released.releases import FOURTH
 from tests.waiting import until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.soak]
 
+SIZES = (20, 300, 2_100, 50_000, 64_000)
+# The earlier release's own worker, because today's refuses its nodes.
+WORKER = f"""
+import random, sys
+from raftsched.client import Worker
+
+app = Worker([sys.argv[1]], name="old", concurrency=50)
+
+@app.handler("sized")
+async def sized(_context, payload):
+    return random.Random(int(payload)).randbytes({SIZES}[int(payload) % 5])
+
+app.run()
+"""
+
 
 def result_of(number: int) -> bytes:
-    return random.Random(number).randbytes((20, 300, 2_100, 50_000, 64_000)[number % 5])
+    return random.Random(number).randbytes(SIZES[number % 5])
 
 
 async def run_jobs(address: str) -> list[int]:
-    app = Worker([address], concurrency=50)
-
-    @app.handler("sized")
-    async def sized(_context: object, payload: bytes) -> bytes:
-        return result_of(int(payload))
-
-    serving = asyncio.create_task(app.serve())
     async with Client([address]) as client:
         jobs = list(await client.create_many([JobSpec("sized", payload=b"%d" % number) for number in range(3_000)]))
     await check_results(address, jobs)
-    app.stop()
-    await serving
     return jobs
 
 
@@ -52,7 +58,9 @@ def block_bytes(cluster: MixedCluster) -> int:
 @pytest.mark.parametrize("cluster", [{"nodes": 1}], indirect=True)
 def test_large_results_survive_kills_during_their_migration(cluster: MixedCluster, old: str) -> None:
     cluster.start_all(old)
+    worker = cluster.start_worker_program("old", [old, "-c", WORKER, cluster.addresses[1]])
     jobs = asyncio.run(run_jobs(cluster.addresses[1]))
+    assert worker.terminate() == 0
     until(lambda: block_bytes(cluster) > 69_000_000, "the results are committed")
     state = cluster.data_dir(1) / "state" / "data.mdb"
     file_bytes = state.stat().st_size
