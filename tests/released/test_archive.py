@@ -6,14 +6,13 @@ from raftsched.node.conversion import archive
 from tests.released import seal
 from tests.released.releases import ROOT
 
-pytestmark = pytest.mark.suite("short")
-
 
 def test_the_committed_archive_is_built_from_the_sealed_release() -> None:
     is_same = seal.build() == archive.ARCHIVE.read_bytes()
     assert is_same, "nobody edits the archive; `python -m tests.released.seal` builds it again"
 
 
+@pytest.mark.suite("short")
 def test_only_its_loader_names_the_archive_or_its_package() -> None:
     package = ROOT / "src" / "raftsched"
     names = (archive.ARCHIVE.stem, archive.PACKAGE, "zipimport")
@@ -21,6 +20,7 @@ def test_only_its_loader_names_the_archive_or_its_package() -> None:
     assert naming == {package / "node" / "conversion" / "archive.py"}
 
 
+@pytest.mark.suite("short")
 def test_only_the_conversion_and_salvage_use_the_loader() -> None:
     package = ROOT / "src" / "raftsched"
     users = {path for path in package.rglob("*.py") if "conversion.archive" in path.read_text()}
