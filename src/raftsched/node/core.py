@@ -168,10 +168,6 @@ class Core:
         return self._engine.machine
 
     @property
-    def level(self) -> int:
-        return self.machine.level
-
-    @property
     def rounds(self) -> Rounds:
         return self._engine.rounds
 
