@@ -35,6 +35,8 @@ FIRST = 1
 # compare a level only with these names, as in `context.level >= levels.LIVING_CIRCUITS`.
 
 LIVING_CIRCUITS = 9  # A parent that fails after its worker has left counts against no worker.
+REQUEST_IDS_FROM_DUE_TIME = 9  # The age of a request id that a caller has chosen counts from its one-offs' due time.
+REPLAYS_ON_SUCCESSORS = 9  # The dead letter of a job that a deployment has replaced is replayed on its successor.
 
 
 def require(needed: int, current: int, *, field: str) -> None:
