@@ -30,7 +30,7 @@ _GROUPS = {
 # These names open their page. The others follow in alphabetical order.
 _FIRST = ("JobSpec", "Job", "Execution")
 # These classes get public members from bases that are not exported. Any other class links to its bases instead.
-_WITH_INHERITED_MEMBERS = ("Client", "Worker")
+_WITH_INHERITED_MEMBERS = ("Client", "App")
 
 
 def pages() -> dict[str, str]:

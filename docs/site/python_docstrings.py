@@ -50,7 +50,7 @@ class MarkdownDocstrings(griffe.Extension):
                     # The expression that the constructor assigns is internal.
                     member.value = None
                 if cls.name not in client.__all__:
-                    # It may be a base of Worker or Client, which inherit members but not docstrings.
+                    # It may be a base of App or Client, which inherit members but not docstrings.
                     continue
                 cls.del_member(name)
                 # A dataclass's signature already shows its fields.

@@ -28,8 +28,8 @@ def test_the_site_builds_strictly_and_its_search_covers_every_reference(tmp_path
     assert {f"raftsched.client.{name}" for name in client.__all__} <= anchors
     assert {
         "raftsched.client.Client.create",
-        "raftsched.client.Worker.task",
-        "raftsched.client.Worker.sender",
+        "raftsched.client.App.task",
+        "raftsched.client.App.sender",
     } <= anchors
     assert "raftsched.client.Context.astep" in anchors
     assert {f"{route.verb} {route.path}" for route in ROUTES} <= titles

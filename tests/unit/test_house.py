@@ -17,7 +17,7 @@ from typing import Any
 
 import pytest
 
-from raftsched.client import Client, Worker
+from raftsched.client import App, Client
 from raftsched.client.threadless import ThreadlessClient
 from tests.unit.pages import is_ours
 
@@ -283,7 +283,7 @@ def test_the_client_does_not_import_the_worker(import_graph: dict[str, set[str]]
     assert not [f"{module} imports {imported}" for module in sdk - worker for imported in import_graph[module] & worker]
 
 
-# The files below client/ that define the clients and Worker, and the wrappers of the internal interface.
+# The files below client/ that define the clients and App, and the wrappers of the internal interface.
 CLIENTS_OWN_CODE = re.compile(
     r"client/(calls/\w+|async_client|sync|threadless|tasks/app|worker/app|internal/\w*rpc|worker/internals)\.py"
 )
@@ -301,7 +301,7 @@ def test_only_the_internal_interface_uses_the_private_names_of_the_clients() -> 
     """Some private names of `Origin` pass in tasks/, because that class exists only for tasks."""
     private = {
         name
-        for kind in (Client, ThreadlessClient, Worker)
+        for kind in (Client, ThreadlessClient, App)
         for base in kind.__mro__[:-1]
         for name in re.findall(r"(?:\bself\.|\bdef )(_[a-z]\w*)", inspect.getsource(base))
     }

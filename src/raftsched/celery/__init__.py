@@ -40,7 +40,7 @@ the Raft log. Retries, chains and chords remain Celery's own, with the applicati
 
 kombu learns the URL scheme from `src/_raftsched_kombu.py`, which lies outside the package.
 
-The *helper process* is a child of the Celery worker that runs an ordinary `Worker`. Celery's own process cannot: it
+The *helper process* is a child of the Celery worker that runs an ordinary `App`. Celery's own process cannot: it
 forks at any time, which gRPC does not survive, and its solo and gevent pools would block the heartbeats.
 """
 

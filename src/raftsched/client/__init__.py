@@ -90,8 +90,7 @@ _EXPORTS = {
         "Upstream UpstreamState Waiting Workflow"
     ),
     "types.workflow_values": "NodeRun RunState WorkflowInfo WorkflowRun WorkflowState",
-    "worker.app": "Worker WorkerStats",
-    "worker.application": "App",
+    "worker.app": "App Worker WorkerStats",
 }
 _MODULE_OF = {name: module for module, names in _EXPORTS.items() for name in names.split()}
 
@@ -290,8 +289,7 @@ if TYPE_CHECKING:
         Workflow,
     )
     from raftsched.client.types.workflow_values import NodeRun, RunState, WorkflowInfo, WorkflowRun, WorkflowState
-    from raftsched.client.worker.app import Worker, WorkerStats
-    from raftsched.client.worker.application import App
+    from raftsched.client.worker.app import App, Worker, WorkerStats
 else:
 
     def __getattr__(name: str) -> object:

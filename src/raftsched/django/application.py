@@ -1,5 +1,5 @@
-"""The single Worker of a Django project. `apps.py` configures it."""
+"""The single App of a Django project. `apps.py` configures it."""
 
-from raftsched.client.worker.application import ConfigurableWorker
+from raftsched.client.worker.app import App
 
-app = ConfigurableWorker()
+app = App()

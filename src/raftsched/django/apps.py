@@ -1,4 +1,4 @@
-"""Configures the project's Worker when Django starts, and imports the modules that define tasks."""
+"""Configures the project's App when Django starts, and imports the modules that define tasks."""
 
 import sys
 
@@ -38,8 +38,6 @@ class RaftschedConfig(AppConfig):
         app.addresses = chosen_addresses(chosen.nodes)
         app.namespace = chosen.namespace
         internals = WorkerInternals(app)
-        if chosen.defaults == "App":
-            internals.take_app_defaults()
         if chosen.application or not app.application:
             internals.name_application(chosen.application or derived_application(), is_derived=not chosen.application)
         internals.join_framework(

@@ -1,6 +1,7 @@
 """Reads and validates the Django setting RAFTSCHED."""
 
 import functools
+from collections.abc import Mapping
 from datetime import timedelta
 from typing import Annotated, Any, Literal
 from zoneinfo import ZoneInfo
@@ -21,8 +22,6 @@ NAME = "RAFTSCHED"
 class Settings(pydantic.BaseModel, frozen=True, extra="forbid", alias_generator=str.upper):
     """The keys of the setting, in lower case. docs/django.md#settings explains them."""
 
-    # The class whose defaults the project's tasks have.
-    defaults: Literal["App", "Worker"] = "Worker"
     nodes: tuple[str, ...] | None = None
     namespace: str = "default"
     # The owner of the project's schedules is this name with a prefix, for which the length limit leaves room.
@@ -46,7 +45,7 @@ class Settings(pydantic.BaseModel, frozen=True, extra="forbid", alias_generator=
 def settings() -> Settings:
     """Returns the validated setting. Raises ImproperlyConfigured."""
     try:
-        found = Settings.model_validate(getattr(project, NAME, {}))
+        found = Settings.model_validate(_without_defaults(getattr(project, NAME, {})))
     except pydantic.ValidationError as error:
         first = error.errors()[0]
         keys = ", ".join(map(str.upper, Settings.model_fields))
@@ -59,6 +58,18 @@ def settings() -> Settings:
     if found.outbox and found.outbox_database not in project.DATABASES:
         raise ImproperlyConfigured(f"{NAME}['OUTBOX_DATABASE']: DATABASES has no {found.outbox_database!r}")
     return found
+
+
+def _without_defaults(given: object) -> object:
+    """Drops the key DEFAULTS if it asks for what every project gets, and refuses it otherwise."""
+    if not isinstance(given, Mapping):
+        return given
+    if given.get("DEFAULTS", "App") != "App":
+        raise ImproperlyConfigured(
+            f"{NAME}['DEFAULTS']: remove this key. Every task has long retries and is strict, unless it says"
+            " retry=RetryPolicy(max_attempts=3) or strict=False"
+        )
+    return {key: value for key, value in given.items() if key != "DEFAULTS"}
 
 
 def setting_without(queue: str) -> str:

@@ -1,4 +1,4 @@
-"""Registers each task of `django.tasks` as a handler of the project's Worker, and runs it with Django's signals."""
+"""Registers each task of `django.tasks` as a handler of the project's App, and runs it with Django's signals."""
 
 from __future__ import annotations
 

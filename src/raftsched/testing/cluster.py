@@ -21,7 +21,7 @@ from raftsched.client.tasks.task import Task
 from raftsched.client.transport import stand_in
 from raftsched.client.transport.loop_thread import LoopThread
 from raftsched.client.types.values import Job
-from raftsched.client.worker.app import Worker
+from raftsched.client.worker.app import App
 from raftsched.client.worker.internals import WorkerInternals
 from raftsched.client.worker.output import copy_logs, copy_prints
 from raftsched.testing.attempts import HandlerCall, Ran
@@ -65,12 +65,12 @@ class LocalCluster:
     Raises InvalidField, and RuntimeError while another LocalCluster is open.
     """
 
-    def __init__(self, *workers: Worker, now: datetime | None = None, raise_errors: bool = True) -> None:
+    def __init__(self, *workers: App, now: datetime | None = None, raise_errors: bool = True) -> None:
         if stand_in.current is not None:
             raise RuntimeError("another LocalCluster is open in this process: close it first")
         now_ms = _time_ms(datetime.now(UTC) if now is None else now, "now")
         self.raise_errors = raise_errors
-        self._workers: list[Worker] = []
+        self._workers: list[App] = []
         self._is_working = False
         self._is_closed = False
         # The `Context.draining` of the running attempt or, if none is running, of the next.
@@ -108,12 +108,12 @@ class LocalCluster:
         """The cluster's time, in UTC."""
         return EPOCH + self._node.now_ms * _MS
 
-    def add_worker(self, worker: Worker) -> None:
+    def add_worker(self, worker: App) -> None:
         """Lets the worker's handlers run, for the queues that it serves, and registers its tasks' schedules.
 
         Raises InvalidField.
         """
-        require(worker, Worker, "worker")
+        require(worker, App, "worker")
         if not worker.has_handlers:
             raise InvalidField("has no handlers: import the modules that register them first", field="worker")
         WorkerInternals(worker).check_for_serving()

@@ -5,7 +5,7 @@ from contextlib import aclosing
 from functools import partial
 
 from raftsched.client.attempt.dedup import HandlerCalls
-from raftsched.client.worker.app import Worker
+from raftsched.client.worker.app import App
 from raftsched.dispatch.worker_stream import MAX_MESSAGES_PER_S
 from raftsched.testing.attempts import HandlerCall, Ran
 from raftsched.testing.node import ADDRESS, LocalNode
@@ -25,7 +25,7 @@ class WorkLoop:
     """
 
     def __init__(
-        self, node: LocalNode, workers: Sequence[Worker], *, until_ms: int, is_last: Callable[[Ran], bool]
+        self, node: LocalNode, workers: Sequence[App], *, until_ms: int, is_last: Callable[[Ran], bool]
     ) -> None:
         self.ran: list[Ran] = []
         self._node = node

@@ -17,7 +17,7 @@ from raftsched.client.context import Context
 from raftsched.client.messages.failure_reports import FinalFailure, user_traceback
 from raftsched.client.transport import blocking
 from raftsched.client.worker.ack_buffer import ResultCounts
-from raftsched.client.worker.app import Worker
+from raftsched.client.worker.app import App
 from raftsched.client.worker.handlers import Handler, HandlerRegistry, Mode
 from raftsched.client.worker.internals import WorkerInternals
 from raftsched.client.worker.output import keeping_output
@@ -32,7 +32,7 @@ from raftsched.v1 import worker_pb2
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
-def has_ready(node: LocalNode, worker: Worker) -> bool:
+def has_ready(node: LocalNode, worker: App) -> bool:
     """Whether the worker's queues have ready executions, and the worker is not paused.
 
     The worker may still get none: they may be throttled by a limit, or need handlers that it lacks.
@@ -79,7 +79,7 @@ class WorkerSession:
     Call `open`, then `lease` and `finish` alternately, then `close`.
     """
 
-    def __init__(self, node: LocalNode, worker: Worker, calls: HandlerCalls) -> None:
+    def __init__(self, node: LocalNode, worker: App, calls: HandlerCalls) -> None:
         self._node = node
         self._worker = worker
         self._calls = calls

@@ -177,7 +177,6 @@ class Run:
 def worker(queue: str, ask: Ask) -> Worker:
     app = Worker(queues=[queue], concurrency=1_000, grace=600)
 
-    @app.handler("plain")
     async def interpret(context: Context) -> list[str]:
         run = Run(context, ask)
         try:
@@ -185,8 +184,12 @@ def worker(queue: str, ask: Ask) -> Worker:
         except Ended:
             return context.end_early(["ended early"])
 
+    # The releases without `patched` have no `strict` either.
     if hasattr(Context, "patched"):
         app.handler("strict", strict=True)(interpret)
+        app.handler("plain", strict=False)(interpret)
+    else:
+        app.handler("plain")(interpret)
     return app
 
 

@@ -1,17 +1,14 @@
-"""The setting DEFAULTS gives a project the defaults of `App`, also for tasks that were defined earlier."""
+"""Both kinds of task have the defaults of `App`, without any setting."""
 
-import contextlib
 from datetime import date
-from unittest import mock
 
 import pytest
-from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
-from django.db import transaction
 from django.test import TransactionTestCase, override_settings
 
 from raftsched import current_context
 from raftsched.django import app
+from raftsched.django.settings import settings
 from raftsched.testing import LocalCluster
 from tests.shop.tasks import task as django_task
 
@@ -28,37 +25,20 @@ def is_strict_too() -> bool:
     return keeps_types()
 
 
-@contextlib.contextmanager
-def defaults(name):
-    with (
-        mock.patch.dict(vars(app)),
-        mock.patch.dict(vars(app._handlers), _wrapped={}),
-        override_settings(RAFTSCHED={"DEFAULTS": name}),
-    ):
-        apps.get_app_config("raftsched").ready()
-        yield
-
-
 class Defaults(TransactionTestCase):
     def test_both_kinds_of_task_get_long_retries_and_are_strict(self):
-        for name, attempts, strict in (("App", 10, True), ("Worker", 3, False)):
-            with defaults(name), LocalCluster(app) as cluster:
-                is_strict.send()
-                is_strict_too.enqueue()
-                ran = cluster.run_until_idle()
-                assert [one.json() for one in ran] == [strict] * 2
-                assert [cluster.client.get(one.job_id).retry.max_attempts for one in ran] == [attempts] * 2
+        with LocalCluster(app) as cluster:
+            is_strict.send()
+            is_strict_too.enqueue()
+            ran = cluster.run_until_idle()
+            assert [one.json() for one in ran] == [True] * 2
+            assert [cluster.client.get(one.job_id).retry.max_attempts for one in ran] == [10] * 2
 
-    def test_a_transaction_may_be_repeated_under_the_other_defaults(self):
-        for order in (("Worker", "App"), ("App", "Worker")):
-            with LocalCluster() as cluster:
-                ids = []
-                for name in order:
-                    with defaults(name), transaction.atomic():
-                        sent = [is_strict.using(request_id=f"id{key}", key=key).send() for key in (None, "ada")]
-                    ids.append([one.job_id for one in sent])
-                assert ids == [[job.id for job in cluster.jobs()]] * 2
-
-    def test_another_value_is_refused(self):
-        with pytest.raises(ImproperlyConfigured, match=r"DEFAULTS.*'App' or 'Worker'"), defaults("long"):
-            pass
+    def test_the_key_defaults_is_refused_only_if_it_asks_for_other_defaults(self):
+        with override_settings(RAFTSCHED={"DEFAULTS": "App", "NAMESPACE": "shop"}):
+            assert settings().namespace == "shop"
+        with (
+            override_settings(RAFTSCHED={"DEFAULTS": "Worker"}),
+            pytest.raises(ImproperlyConfigured, match=r"\['DEFAULTS'\]: remove this key.*strict=False"),
+        ):
+            settings()

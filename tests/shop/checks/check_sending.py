@@ -175,7 +175,7 @@ class InATestsTransaction(TestCase):
 class Settings(SimpleTestCase):
     def test_a_wrong_setting_is_named(self):
         for given, text in (
-            ({"NODE": []}, r"RAFTSCHED\['NODE'\]: is not a known key; the keys are DEFAULTS, NODES, "),
+            ({"NODE": []}, r"RAFTSCHED\['NODE'\]: is not a known key; the keys are NODES, "),
             ({"NODES": "host:7101"}, r"RAFTSCHED\['NODES'\]: "),
             ({"CONCURRENCY": 0}, r"RAFTSCHED\['CONCURRENCY'\]: .*greater than 0"),
             ({"MAX_MEMORY": 512_000}, r"RAFTSCHED\['MAX_MEMORY'\]: .*512MiB"),

@@ -82,7 +82,7 @@ def act(actions: list[str]) -> None:
                 raise PermanentError("gave up")
 
 
-strict, lenient = app.task(name="strict", strict=True)(act), app.task(name="lenient")(act)
+strict, lenient = app.task(name="strict")(act), app.task(name="lenient", strict=False)(act)
 
 
 @pytest.fixture

@@ -327,7 +327,7 @@ def test_a_text_error_says_what_to_do(cli: CommandLine) -> None:
         (("worker", "x:y", "--shell"), "either MODULE:APP or --shell"),
         (("worker", "x"), "is not MODULE:APP"),
         (("worker", "no.such.module:app"), "there is no module no"),
-        (("worker", "json:dumps"), "is not a raftsched.client.Worker: it is a function"),
+        (("worker", "json:dumps"), "is not a raftsched.client.App: it is a function"),
         (("worker", "json:app"), "it has nothing of that name"),
     ],
 )

@@ -12,7 +12,7 @@ CLASSES = [
     if inspect.isclass(value := getattr(package, name)) and value is not client.Client
 ]
 # These have no blocking twin. `serve` differs from `run` in more than that, and the others are internal.
-ONLY_AWAITED = {"App.serve", "Worker.serve", "Context.begin_run", "Context.conclude_run"}
+ONLY_AWAITED = {"App.serve", "Context.begin_run", "Context.conclude_run"}
 
 
 def twin_of(name: str) -> str:

@@ -7,7 +7,7 @@ from celery import Celery
 
 from raftsched.celery.beat.entries import PlainEntries
 from raftsched.celery.beat.ticks import EntryRegistrar, Ticks
-from raftsched.client import Worker
+from raftsched.client import App
 
 
 class BeatTicks(Ticks):
@@ -17,7 +17,7 @@ class BeatTicks(Ticks):
     they have given up. A session that declares nothing would do the latter, so it declares an empty application.
     """
 
-    def __init__(self, app: Celery, entries: PlainEntries, main: Worker, *, registers: bool) -> None:
+    def __init__(self, app: Celery, entries: PlainEntries, main: App, *, registers: bool) -> None:
         super().__init__(self._on_due, main)
         self._entries, names = entries, entries.names
         self._sender = ThreadPoolExecutor(1, "beat-ticks", initializer=app.set_current)

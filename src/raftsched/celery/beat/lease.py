@@ -21,7 +21,7 @@ from raftsched.celery import refusals
 from raftsched.celery.beat.names import Names
 from raftsched.celery.beat.ticks import Ticks
 from raftsched.celery.options import Options
-from raftsched.client import Client, Context, RaftschedError, Retention, TlsFiles, Worker
+from raftsched.client import App, Client, Context, RaftschedError, Retention, TlsFiles
 from raftsched.client.errors import JobFailed, JobNotFound, NodeTooOld
 from raftsched.client.worker.internals import WorkerInternals
 
@@ -38,14 +38,14 @@ _CLOSE_TIMEOUT_S = 5.0
 class BeatLease:
     """Begins to compete at once. `scheduler` names the class of this process's scheduler.
 
-    The thread also runs the result of `new_ticks`, which gets the lease's Worker.
+    The thread also runs the result of `new_ticks`, which gets the lease's App.
 
     A *term* is one uninterrupted period for which this process holds the lease. Its number is the fencing token.
     """
 
-    def __init__(self, options: Options, names: Names, scheduler: str, new_ticks: Callable[[Worker], Ticks]) -> None:
+    def __init__(self, options: Options, names: Names, scheduler: str, new_ticks: Callable[[App], Ticks]) -> None:
         self._names, self._scheduler = names, scheduler
-        self._worker = Worker(
+        self._worker = App(
             options.addresses,
             name=f"celerybeat@{socket.gethostname()}-{os.getpid()}",
             queues=[names.queue],

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from raftsched.celery.beat.names import CLEANUP, Names
 from raftsched.celery.protocol import End, Outcome
-from raftsched.client import Client, Context, JobSpec, RaftschedError, Snooze, Worker
+from raftsched.client import App, Client, Context, JobSpec, RaftschedError, Snooze
 from raftsched.client.errors import JobFinished, JobRunning
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
 from raftsched.client.tasks.schedules import DENIED_ROUND_S, Registrar
@@ -23,8 +23,8 @@ logger = logging.getLogger(__name__)
 _PATIENCE_S = 0.5
 
 
-class DeclaringWorker(Worker):
-    """A Worker whose session declares schedules that are not those of its own tasks. Set `declared` before it serves.
+class DeclaringWorker(App):
+    """An App whose session declares schedules that are not those of its own tasks. Set `declared` before it serves.
 
     A Celery worker without entries declares that too, so that the cluster removes those of its earlier versions.
     """
@@ -70,7 +70,7 @@ class Ticks:
     `main` is the process's other session. It declares the schedules if it can, and otherwise this one does.
     """
 
-    def __init__(self, call_parent: Callable[..., None], main: Worker) -> None:
+    def __init__(self, call_parent: Callable[..., None], main: App) -> None:
         self._call_parent = call_parent
         self._worker = DeclaringWorker(
             main.addresses,

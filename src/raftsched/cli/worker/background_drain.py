@@ -9,7 +9,7 @@ import threading
 import time
 from typing import NoReturn
 
-from raftsched.client import Worker
+from raftsched.client import App
 from raftsched.common import system
 
 # How long the parent waits for the worker after a stop signal. An idle worker ends within this time.
@@ -19,7 +19,7 @@ _PARENT_WAITS_S = 2.0
 _OWN_SIGNAL_FIRST_S = 0.2
 
 
-def continue_in_child(app: Worker) -> None:
+def continue_in_child(app: App) -> None:
     """Forks, and returns only in the child, which stops `app` once the parent is stopped or killed.
 
     The parent passes SIGHUP on, and exits with the child's status. No thread may exist yet.
@@ -52,7 +52,7 @@ def _leave_child(write_end: int) -> NoReturn:
     os._exit(0)
 
 
-def _stop_after_parent(read_end: int, app: Worker) -> None:
+def _stop_after_parent(read_end: int, app: App) -> None:
     os.read(read_end, 1)
     time.sleep(_OWN_SIGNAL_FIRST_S)
     if not app.stopping:

@@ -1,4 +1,4 @@
-"""`raftsched worker`: runs an SDK Worker with an application's handlers, the shell handler, or the HTTP handler."""
+"""`raftsched worker`: runs an `App` with an application's handlers, the shell handler, or the HTTP handler."""
 
 import importlib
 import logging
@@ -20,7 +20,7 @@ from raftsched.cli.worker.bounded_exit import bounded_exit
 from raftsched.cli.worker.env_files import BadEnvFile, EnvFiles
 from raftsched.cli.worker.reload import own_command_without, run_reloading
 from raftsched.cli.worker.shell_worker import ShellWorker
-from raftsched.client import InvalidField, Worker, enable_tracing
+from raftsched.client import App, InvalidField, enable_tracing
 from raftsched.client.transport.fork_support import turn_off_fork_support
 from raftsched.client.worker.internals import WorkerInternals
 from raftsched.client.worker.logs import all_loggers, use_line_buffering
@@ -170,7 +170,7 @@ def worker(
 ) -> None:
     """Run a worker, until SIGTERM or Ctrl-C.
 
-    MODULE is a module that can be imported from the current directory, and APP is a raftsched.client.Worker in it.
+    MODULE is a module that can be imported from the current directory, and APP is a raftsched.client.App in it.
     Options override the application's settings. After the first signal the worker accepts no new work and lets its
     handlers finish. After a second signal it no longer waits. SIGHUP reloads the TLS files.
 
@@ -257,7 +257,7 @@ def worker(
             app.run()
 
 
-def _register_schedules(app: Worker) -> None:
+def _register_schedules(app: App) -> None:
     # Run a worker's startup checks first, so that an application that cannot start does not change the schedules.
     WorkerInternals(app).check_for_serving()
     lines = [f"{effect.name}: {effect.outcome.lower().replace('_', ' ')}" for effect in app.register_schedules()]
@@ -276,7 +276,7 @@ def _module_and_attribute(application: str) -> tuple[str, str]:
     return module_name, attribute
 
 
-def _load(application: str) -> Worker:
+def _load(application: str) -> App:
     module_name, attribute = _module_and_attribute(application)
     # Modules in the current directory can be imported, as with `python -m`.
     sys.path.insert(0, os.getcwd())
@@ -293,9 +293,9 @@ def _load(application: str) -> Worker:
             advice="run the command in the directory that holds the module",
         ) from error
     app = getattr(module, attribute, None)
-    if not isinstance(app, Worker):
+    if not isinstance(app, App):
         what = "has nothing of that name" if app is None else f"is a {type(app).__name__}"
-        raise Failure(f"{application} is not a raftsched.client.Worker: it {what}", exit_code=USAGE)
+        raise Failure(f"{application} is not a raftsched.client.App: it {what}", exit_code=USAGE)
     if not app.has_handlers:
         raise Failure(f"{application} has no handlers", exit_code=USAGE)
     return app
@@ -303,7 +303,7 @@ def _load(application: str) -> Worker:
 
 def _shell_worker(
     connection: Connection, env_files: tuple[Path, ...], user_env_dir: Path | None, state_dir: Path | None
-) -> Worker:
+) -> App:
     if user_env_dir and not os.path.isdir(user_env_dir):
         raise Failure(f"--user-env-dir: {user_env_dir} is not a directory", exit_code=USAGE)
     try:
@@ -314,7 +314,7 @@ def _shell_worker(
 
 def _http_worker(
     connection: Connection, url: str, handlers: tuple[str, ...], headers: tuple[str, ...], timeout_ms: int | None
-) -> Worker:
+) -> App:
     # Imported here so that other workers start without loading aiohttp.
     with needing_extra("--http", "http"):
         from raftsched.cli.worker.http_worker import HttpWorker
@@ -336,7 +336,7 @@ def _warn_about_secrets(url: str, headers: tuple[str, ...]) -> None:
         log.warning(exposed_secret("--http-header", _HEADERS_VARIABLE))
 
 
-def _warn(app: Worker) -> None:
+def _warn(app: App) -> None:
     account = system.own_account()
     click.echo(
         f"it runs ANY shell command that a job of queue {', '.join(app.queues)} carries, as user {account.name}"

@@ -1,4 +1,4 @@
-"""The Worker subclass of `raftsched worker --http`.
+"""The App subclass of `raftsched worker --http`.
 
 It validates the URL and headers, and registers the HTTP handler.
 """
@@ -10,13 +10,13 @@ from yarl import URL
 
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.worker.http_handler import HttpHandler
-from raftsched.client import Worker
+from raftsched.client import App
 
 # Matches a header's name and value, as defined in RFC 9110, section 5.
 _HEADER = re.compile(r"([\w!#$%&'*+.^`|~-]+):[ \t]*([\t -~]*)", re.ASCII)
 
 
-class HttpWorker(Worker):
+class HttpWorker(App):
     """A worker that posts the executions of `handlers` to `url`, or of all handlers if `handlers` is empty.
 
     The constructor raises Failure for invalid options.

@@ -1,4 +1,4 @@
-"""The base class of Worker that defines tasks and sends their jobs. It also works in processes that never serve."""
+"""The base class of App that defines tasks and sends their jobs. It also works in processes that never serve."""
 
 import copy
 import inspect
@@ -42,7 +42,7 @@ def _inherit(tasks: Iterable[str], connection: bytes) -> None:
 
 
 class TaskApp(Origin):
-    """The task methods of Worker."""
+    """The task methods of App."""
 
     def __init__(
         self,
@@ -80,7 +80,7 @@ class TaskApp(Origin):
         process: bool = False,
         inline: bool = False,
         keep_success_output: bool = False,
-        strict: bool | None = False,
+        strict: bool | None = None,
         **settings: Unpack[TaskSettings],
     ) -> TaskDecorator: ...
     def task(  # type: ignore[misc]
@@ -92,7 +92,7 @@ class TaskApp(Origin):
         process: bool = False,
         inline: bool = False,
         keep_success_output: bool = False,
-        strict: bool | None = False,
+        strict: bool | None = None,
         **settings: Any,
     ) -> Any:
         """Makes the decorated function a task: a handler with typed arguments and its own job settings.
@@ -110,7 +110,7 @@ class TaskApp(Origin):
             process: Runs the task in a child process; see `handler`.
             inline: Calls the task directly on the event loop; see `handler`.
             keep_success_output: Stores the output of successful attempts too; see `handler`.
-            strict: Fails a run that leaves its journal or ignores a failed child; see `handler`.
+            strict: False lets a run leave its journal or ignore a failed child; see `handler`.
             settings: See JobSpec. With `cron` or `every`, the running workers keep the schedule registered. `key` also
                 takes a function with the task's parameters, which returns the job key of each send. Without `retry`, or
                 with None, the task has its application's default; see `App`.

@@ -104,7 +104,7 @@ class _Route:
 
 
 class Connected:
-    """The base class of Worker that holds the connection settings, the namespace and the client of its tasks."""
+    """The base class of App that holds the connection settings, the namespace and the client of its tasks."""
 
     def __init__(
         self, addresses: tuple[str, ...], namespace: str, credentials: "grpc.ChannelCredentials | None"

@@ -1,4 +1,4 @@
-"""The keyword arguments of `Worker.task` and `Task.using`. JobSpec explains each of them."""
+"""The keyword arguments of `App.task` and `Task.using`. JobSpec explains each of them."""
 
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
@@ -79,7 +79,7 @@ class NamedScheduleSettings(ScheduleSettings, total=False):
 
 
 class TaskSettings(SharedSettings, KeySettings, ScheduleSettings, total=False):
-    """The keyword arguments of `Worker.task`: the shared settings, plus the task's schedule."""
+    """The keyword arguments of `App.task`: the shared settings, plus the task's schedule."""
 
 
 class SendSettings(SharedSettings, KeySettings, total=False):

@@ -45,7 +45,7 @@ _defined: "weakref.WeakValueDictionary[str, Task[..., Any]]" = weakref.WeakValue
 
 
 class Task(TaskSchedules[P], Generic[P, R_co]):
-    """A function that runs as a job, created by `Worker.task`. Calling it directly runs the function in the caller."""
+    """A function that runs as a job, created by `App.task`. Calling it directly runs the function in the caller."""
 
     def __init__(self, origin: Origin, body: Body, settings: Mapping[str, Any]) -> None:
         require_known(settings, TaskSettings.__optional_keys__)
@@ -241,7 +241,7 @@ if TYPE_CHECKING:
 
 
 class TaskDecorator(Protocol):
-    """The type of the decorator that `Worker.task(...)` returns."""
+    """The type of the decorator that `App.task(...)` returns."""
 
     @overload
     def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> "AsyncTask[P, R]": ...

@@ -146,7 +146,7 @@ class NamedSchedule(Generic[P]):
         return change.next_run_of(await change.asubmit())
 
     def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> OutgoingSchedule:
-        """Encodes a call of `schedule` for `Worker.schedule_many` or SQLAlchemy's `Outbox.add`. Raises InvalidField.
+        """Encodes a call of `schedule` for `App.schedule_many` or SQLAlchemy's `Outbox.add`. Raises InvalidField.
 
         After `Outbox.add`, the result has a `next_run_time`.
         """
@@ -229,7 +229,7 @@ class TaskSchedules(Generic[P]):
         """Describes a named schedule of this task: `digest.recurring("ada", cron="0 8 * * *").schedule(user_id)`.
 
         It makes no call. The schedule's job is named "TASK@NAME", and has the task's settings, but neither its job key
-        nor any part of the schedule in `Worker.task`. Raises InvalidField.
+        nor any part of the schedule in `App.task`. Raises InvalidField.
 
         Args:
             name: Identifies the schedule among those of this task.
@@ -265,7 +265,7 @@ class TaskSchedules(Generic[P]):
         return _existed(await self.prepare_unschedule(name).asubmit())
 
     def prepare_unschedule(self, name: str) -> OutgoingSchedule:
-        """Returns a call of `unschedule` for `Worker.schedule_many` or SQLAlchemy's `Outbox.add`."""
+        """Returns a call of `unschedule` for `App.schedule_many` or SQLAlchemy's `Outbox.add`."""
         return self._change(self._checked(name), remove=True)
 
     def unschedule_all(self, prefix: str) -> int | None:

@@ -1,6 +1,6 @@
 """The worker runtime: leases executions over gRPC streams, runs their handlers and reports the results.
 
-Start reading at `app.py` (the public `Worker`), then `link.py`, which coordinates the rest. Worker state belongs to one
+Start reading at `app.py` (the public `App`), then `link.py`, which coordinates the rest. Worker state belongs to one
 asyncio event loop unless a class says otherwise. A *slot* is the capacity to run one handler; a *block* is the
 executions of one `LeaseBatch` message, which share a fencing token.
 
@@ -14,6 +14,6 @@ executions of one `LeaseBatch` message, which share a fencing token.
 * Capturing a handler's output: `output`. Logging and reporting failures: `failures`, `logs`, `sentry`.
 """
 
-from raftsched.client.worker.app import Worker, WorkerStats
+from raftsched.client.worker.app import App, Worker, WorkerStats
 
-__all__ = ["Worker", "WorkerStats"]
+__all__ = ["App", "Worker", "WorkerStats"]

@@ -1,6 +1,6 @@
-"""The public `Worker` class: handler registration, settings, startup and graceful shutdown.
+"""The public `App` class: handler registration, settings, startup and graceful shutdown.
 
-Applications create a `Worker`, register handlers on it and call `run` or `serve`. While it serves, a `Link` (link.py)
+A program creates an `App`, registers handlers on it and calls `run` or `serve`. While it serves, a `Link` (link.py)
 talks to the cluster and runs the handlers.
 """
 
@@ -86,26 +86,28 @@ class WorkerStats:
     running: int = 0
 
 
-class Worker(TaskApp):
+class App(TaskApp):
     """An application's tasks and handlers. It sends the tasks' jobs, and runs the jobs of the queues that it serves.
 
-        app = Worker(["host:7101"], queues=["default"])
+        app = App()
 
-        @app.handler("reports.nightly")
-        async def nightly(context, payload): ...
+        @app.task
+        def welcome(name: str) -> str: ...
 
         if __name__ == "__main__":
             app.run()
 
-    A new application should use the subclass `App`, which has safer defaults for retries and flows.
+    An App that serves is a *worker*.
 
-    The attributes of the same names as the arguments may be changed until the worker starts serving. Afterwards, use
-    `reconfigure`. An invalid setting raises InvalidField, from the constructor or from `serve`.
+    Each argument but `retry` is also an attribute, which may be changed until the worker starts serving. Afterwards,
+    use `reconfigure`. An invalid setting raises InvalidField, from the constructor or from `serve`.
 
     Args:
         addresses: The nodes, as "host:port". The worker connects to all of them, and works as long as one of them can
             reach a quorum. The default is RAFTSCHED_NODES (separated by spaces or commas), or else the nodes of
             `raftsched dev`.
+        retry: The retry policy of tasks without one, in place of LONG_RETRY. A task that keeps quick attempts takes
+            from it only `non_retryable_errors`, `max_elapsed`, and a `max_attempts` below three.
         queues: The queues to take executions from. Default: "default", plus every queue that a task names. A task
             without a queue is sent to "default", or to the first of `queues` if "default" is not among them.
         concurrency: The maximum number of handlers that run at once. A leased execution that finds no free slot or
@@ -143,6 +145,7 @@ class Worker(TaskApp):
         self,
         addresses: Sequence[str] | None = None,
         *,
+        retry: RetryPolicy | None = None,
         queues: Sequence[str] = _DEFAULT_QUEUES,
         concurrency: int = 100,
         processes: int | None = None,
@@ -161,6 +164,7 @@ class Worker(TaskApp):
         stop_on_lapse: bool = True,
     ) -> None:
         super().__init__(chosen_addresses(addresses), namespace, credentials, application)
+        self._default_retry = DefaultRetry.of(retry)
         self.queues = queues
         self.concurrency = concurrency
         self.processes = processes
@@ -239,7 +243,7 @@ class Worker(TaskApp):
         process: bool = False,
         inline: bool = False,
         keep_success_output: bool = False,
-        strict: bool | None = False,
+        strict: bool | None = None,
     ) -> Callable[[F], F]:
         """Registers the decorated function as the handler `name`. It takes (context, payload) or (context).
 
@@ -261,8 +265,8 @@ class Worker(TaskApp):
         successful attempt too. A handler that is registered while the worker is serving takes effect within seconds.
 
         `strict` matters to a handler with steps, spawns or waits. A strict run that leaves the path of the earlier runs
-        fails with JournalMismatch, and its wait raises ChildFailed for a failed child. Otherwise both cause a warning.
-        None selects the application's default, which is True in an `App`. An `App` also makes None the default here.
+        fails with JournalMismatch, and its wait raises ChildFailed for a failed child. A handler is strict unless it
+        says `strict=False`, with which both only cause a warning.
 
         Raises InvalidField if the name is invalid or taken, or the function cannot run in the chosen mode.
 
@@ -282,10 +286,10 @@ class Worker(TaskApp):
         return register
 
     @overload
-    def fallback(self, function: F, *, strict: bool | None = False) -> F: ...
+    def fallback(self, function: F, *, strict: bool | None = None) -> F: ...
     @overload
-    def fallback(self, *, strict: bool | None = False) -> Callable[[F], F]: ...
-    def fallback(self, function: Callable[..., Any] | None = None, *, strict: bool | None = False) -> Any:
+    def fallback(self, *, strict: bool | None = None) -> Callable[[F], F]: ...
+    def fallback(self, function: Callable[..., Any] | None = None, *, strict: bool | None = None) -> Any:
         """Registers the decorated function for every handler name that has no handler of its own.
 
         `context.handler` holds the name. A worker with a fallback leases all executions of its queues. Raises
@@ -356,9 +360,9 @@ class Worker(TaskApp):
         """
         if not self._handlers and not imports_parents_main():
             # The usual cause is a handler module that imports the script. That import runs the script a second time
-            # under another module name, so the handlers are registered on a second Worker.
+            # under another module name, so the handlers are registered on a second App.
             raise RuntimeError(
-                "this worker has no handlers. If other modules register them, move the Worker to a module that both"
+                "this worker has no handlers. If other modules register them, move the App to a module that both"
                 " those modules and the script import"
             )
 
@@ -508,11 +512,6 @@ class Worker(TaskApp):
         if self._link is not None:
             self._link.reconfigure(self.queues, self.concurrency)
 
-    def _take_app_defaults(self, retry: RetryPolicy | None) -> None:
-        """Gives this worker the defaults of `App`, also for the tasks that it has already. Raises InvalidField."""
-        self._default_retry = DefaultRetry.of(retry)
-        self._handlers.make_strict_by_default()
-
     def _add_task(
         self, body: Body, queue: str, *, process: bool, inline: bool, keep_success_output: bool, strict: bool | None
     ) -> None:
@@ -639,6 +638,10 @@ class Worker(TaskApp):
                 await self._stop_now.wait()
         except TimeoutError:
             return
+
+
+# Another name of `App`.
+Worker = App
 
 
 def _reload(credentials: "grpc.ChannelCredentials") -> None:

@@ -1,5 +1,5 @@
-"""A ready-made Worker, for programs that need no settings of their own."""
+"""A ready-made App, for programs that need no settings of their own."""
 
-from raftsched.client.worker.app import Worker
+from raftsched.client.worker.app import App
 
-app = Worker()
+app = App()

@@ -45,8 +45,7 @@ class Handler:
     process_hooks: tuple[Hook, ...] = ()
     # Whether the output of a successful attempt is stored too.
     keep_success_output: bool = False
-    # None only inside the registry, for a handler that has the application's default.
-    is_strict: bool | None = False
+    is_strict: bool = True
 
 
 class HandlerRegistry:
@@ -63,7 +62,6 @@ class HandlerRegistry:
     def __init__(self) -> None:
         self._handlers: dict[str, Handler] = {}
         self._fallback: Handler | None = None
-        self._is_strict_by_default = False
         self._middleware: list[Middleware] = []
         self._process_hooks: tuple[Hook, ...] = ()
         # A cache of the handlers wrapped in their middleware, by name. Invariant: each entry reflects the current
@@ -128,7 +126,7 @@ class HandlerRegistry:
             with_two_arguments(function, is_async=mode is Mode.ASYNC),
             mode,
             keep_success_output=keep_success_output,
-            is_strict=strict,
+            is_strict=strict is not False,
         )
 
     def add_task(
@@ -142,12 +140,8 @@ class HandlerRegistry:
             body.arun if mode is Mode.ASYNC else body.run,
             mode,
             keep_success_output=keep_success_output,
-            is_strict=strict,
+            is_strict=strict is not False,
         )
-
-    def make_strict_by_default(self) -> None:
-        self._is_strict_by_default = True
-        self._wrapped.clear()
 
     def add_middleware(self, middleware: Middleware) -> None:
         """Adds middleware as the innermost layer around every handler. Raises InvalidField if it has the wrong form."""
@@ -184,7 +178,8 @@ class HandlerRegistry:
         if self._fallback is not None:
             raise InvalidField("this worker has a fallback already", field="function")
         mode = _mode(function, process=False, inline=False)
-        self._fallback = Handler("*", with_two_arguments(function, is_async=mode is Mode.ASYNC), mode, is_strict=strict)
+        function = with_two_arguments(function, is_async=mode is Mode.ASYNC)
+        self._fallback = Handler("*", function, mode, is_strict=strict is not False)
 
     def all_for(self, names: Iterable[str]) -> list[Handler]:
         """Returns the handler for each name, wrapped in the middleware.
@@ -199,10 +194,7 @@ class HandlerRegistry:
             return self._missing(name)
         if bare.name not in self._wrapped:
             function = wrap_in_middleware(bare.function, self._middleware, is_async=bare.mode is Mode.ASYNC)
-            is_strict = self._is_strict_by_default if bare.is_strict is None else bare.is_strict
-            self._wrapped[bare.name] = replace(
-                bare, function=function, process_hooks=self._process_hooks, is_strict=is_strict
-            )
+            self._wrapped[bare.name] = replace(bare, function=function, process_hooks=self._process_hooks)
         return self._wrapped[bare.name]
 
     def _missing(self, name: str) -> Handler:

@@ -17,7 +17,7 @@ Hook = Callable[[], object]
 class Hooks:
     """A worker's start and stop hooks. A plain function runs in a thread, and an `async def` on the event loop.
 
-    `Worker.on_start` and `Worker.on_stop` append to `start` and `stop`, which are in order of registration.
+    `App.on_start` and `App.on_stop` append to `start` and `stop`, which are in order of registration.
     """
 
     def __init__(self) -> None:

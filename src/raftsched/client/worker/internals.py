@@ -1,20 +1,20 @@
-"""`WorkerInternals`, the part of the internal interface (see `client/internal/`) that wraps a Worker."""
+"""`WorkerInternals`, the part of the internal interface (see `client/internal/`) that wraps an App."""
 
 from collections.abc import Callable
 
 from raftsched.client.types.policies import RetryPolicy
-from raftsched.client.worker.app import Worker
+from raftsched.client.worker.app import App
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.hooks import Hooks
 from raftsched.client.worker.session import Session
 
 
 class WorkerInternals:
-    """What the command line, the test kit and framework integrations need of a Worker, beyond its public names."""
+    """What the command line, the test kit and framework integrations need of an App, beyond its public names."""
 
     __slots__ = ("_worker",)
 
-    def __init__(self, worker: Worker) -> None:
+    def __init__(self, worker: App) -> None:
         self._worker = worker
 
     @property
@@ -37,11 +37,11 @@ class WorkerInternals:
         return self._worker._has_schedules
 
     def check_for_serving(self) -> None:
-        """Runs the checks with which `Worker.serve` begins. Raises InvalidField."""
+        """Runs the checks with which `App.serve` begins. Raises InvalidField."""
         self._worker._check_for_serving()
 
     def leave_errors_to_caller(self) -> None:
-        """Keeps `Worker.serve` from logging the error that it raises, because its caller reports that error."""
+        """Keeps `App.serve` from logging the error that it raises, because its caller reports that error."""
         self._worker._is_in_run = True
 
     def add_queue(self, queue: str) -> None:
@@ -56,10 +56,6 @@ class WorkerInternals:
         """Sets `application`. Unrelated projects may derive the same name, so a derived one proves no ownership."""
         self._worker.application = name
         self._worker._derived_application = name if is_derived else ""
-
-    def take_app_defaults(self) -> None:
-        """Gives the worker the defaults of `App`, also for the tasks that it has already."""
-        self._worker._take_app_defaults(None)
 
     @property
     def default_retry(self) -> RetryPolicy | None:

@@ -132,7 +132,7 @@ class HeldLeaseBlock(LeaseBlock):
         return self.session.stop_by_s(self.grace_ms(index))
 
     def is_strict(self, index: int, /) -> bool:
-        return bool(self.handler(index).is_strict)
+        return self.handler(index).is_strict
 
     def unstarted(self) -> list[int]:
         """Returns the indexes of the executions that the pool has not taken yet and that were not dropped."""

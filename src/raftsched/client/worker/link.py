@@ -7,7 +7,7 @@ requested in total.
 
 Results and credit go through one stream, the *home*, in exchanges that its node paces (exchanges.py).
 
-`Worker.serve` creates one `Link`. The link receives the events of every `NodeStream` and of the `RunnerPool`, and
+`App.serve` creates one `Link`. The link receives the events of every `NodeStream` and of the `RunnerPool`, and
 passes them to the current `Session`. Each stream starts with the worker's Hello and the node's Welcome, and the
 worker's Goodbye ends the session. The protocol is described in docs/worker-protocol.md.
 """
@@ -98,7 +98,7 @@ class Link:
         self.opening = asyncio.Lock()
         # Totals over all sessions of this link.
         self.counts = ResultCounts()
-        # Resolves to the first fatal error. `Worker.serve` then raises that error.
+        # Resolves to the first fatal error. `App.serve` then raises that error.
         self.failed: asyncio.Future[BaseException] = asyncio.get_running_loop().create_future()
         # The effective concurrency. If every handler needs a process, the process limit bounds it too. It is 0 while
         # the worker is paused.

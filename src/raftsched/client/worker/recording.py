@@ -13,7 +13,7 @@ from raftsched.client.transport.caller import caller_metadata
 from raftsched.client.transport.channels import open_channel
 from raftsched.client.transport.tls import chosen_credentials
 from raftsched.client.transport.token import TokenSource
-from raftsched.client.worker.app import Worker
+from raftsched.client.worker.app import App
 from raftsched.client.worker.session_records import Record, SessionRecords
 from raftsched.v1 import worker_pb2, worker_pb2_grpc
 
@@ -23,7 +23,7 @@ _CHECK_INTERVAL_S = 1.0
 _GOODBYE_TIMEOUT_S = 5.0
 
 
-class RecordingWorker(Worker):
+class RecordingWorker(App):
     """Set `state_directory` before it serves. Its handlers must await `update_record` before they start a process.
 
     Invariant: a record is then never abandoned while a process of its session runs.

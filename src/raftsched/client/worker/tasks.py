@@ -1,4 +1,4 @@
-"""Protects `Worker.run` from asyncio tasks of handlers that call `sys.exit` or ignore cancellation."""
+"""Protects `App.run` from asyncio tasks of handlers that call `sys.exit` or ignore cancellation."""
 
 import asyncio
 import logging

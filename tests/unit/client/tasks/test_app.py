@@ -1,7 +1,6 @@
-"""`App` gives its tasks long retries and strict flows, and takes over from a `Worker` while both run."""
+"""`App` gives its tasks long retries and strict flows, and its default policy may change during a rollout."""
 
 import asyncio
-import inspect
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -25,7 +24,6 @@ from raftsched import (
     current_context,
 )
 from raftsched.client.messages.task_payloads import attached_rules
-from raftsched.client.worker.application import WorkerSettings
 from raftsched.outbox.sqlalchemy import Outbox
 from raftsched.testing import LocalCluster
 from raftsched.v1 import job_pb2
@@ -34,8 +32,8 @@ from tests.waiting import DEADLINE_S
 
 MONDAY = datetime(2030, 1, 7, tzinfo=UTC)
 PICKY = replace(LONG_RETRY, max_attempts=20, non_retryable_errors=("ValueError",))
-APPLICATIONS: dict[str, Callable[[], Worker]] = {
-    "Worker": Worker,
+APPLICATIONS: dict[str, Callable[[], App]] = {
+    "plain": lambda: App(retry=RetryPolicy(max_attempts=3)),
     "App": App,
     "derived": lambda: App(retry=PICKY),
     "new": lambda: App(retry=RetryPolicy(max_attempts=7)),
@@ -48,7 +46,7 @@ def cluster() -> Iterator[LocalCluster]:
         yield cluster
 
 
-def task_of(app: Worker, name: str = "call", **settings: Any) -> Task[..., Any]:
+def task_of(app: App, name: str = "call", **settings: Any) -> Task[..., Any]:
     @app.task(name=name, **settings)
     def call(number: int = 0) -> None:
         raise ConnectionError(number)
@@ -60,8 +58,8 @@ def policy_of(task: Task[..., Any]) -> RetryPolicy | None:
     return task.prepare().spec.retry
 
 
-def test_app_takes_every_argument_of_worker() -> None:
-    assert {*WorkerSettings.__annotations__, "addresses"} == {*inspect.signature(Worker).parameters}
+def test_worker_is_another_name_of_app() -> None:
+    assert Worker is App
 
 
 def test_a_failing_task_gets_ten_attempts_over_about_45_minutes(cluster: LocalCluster) -> None:
@@ -101,7 +99,6 @@ def test_urgent_and_frequent_tasks_keep_quick_attempts(settings: dict[str, Any],
     assert task.schedule is None or task.schedule.retry == expected
     assert task.recurring("ada", every=5).prepare().spec.retry == expected
     assert policy_of(task_of(App(), **settings | {"retry": PICKY})) == PICKY
-    assert policy_of(task_of(Worker(), **settings)) is None
 
 
 def test_the_policy_follows_from_the_ticks_that_the_cluster_computes(cluster: LocalCluster) -> None:
@@ -142,30 +139,46 @@ def test_a_spawned_task_has_the_long_policy_and_a_clients_job_has_not(cluster: L
     assert {job.handler: job.retry.max_attempts for job in cluster.jobs()} == {"parent": 3, "call": 10}
 
 
-@pytest.mark.parametrize(
-    ("kind", "strict", "expected"),
-    [(App, None, True), (App, False, False), (Worker, None, False), (Worker, True, True)],
-)
-def test_flows_of_an_app_are_strict(cluster: LocalCluster, kind: type, strict: bool | None, expected: bool) -> None:
-    app, seen = kind(), []
+@pytest.mark.parametrize("given", [{}, {"strict": None}, {"strict": True}, {"strict": False}], ids=str)
+def test_flows_are_strict_unless_they_say_otherwise(cluster: LocalCluster, given: dict[str, Any]) -> None:
+    app, seen = App(), []
 
     def flow(_context: Context) -> None:
         seen.append(is_strict())
 
-    app.task(name="task", strict=strict)(lambda: flow(current_context())).send()
-    app.handler("handler", strict=strict)(flow)
-    app.fallback(strict=strict)(flow)
+    app.task(name="task", **given)(lambda: flow(current_context())).send()
+    app.handler("handler", **given)(flow)
+    app.fallback(**given)(flow)
     cluster.client.create("handler")
     cluster.client.create("unknown")
     cluster.add_worker(app)
     cluster.run_until_idle()
-    assert seen == [expected] * 3
+    assert seen == [given != {"strict": False}] * 3
 
 
-def test_a_rollout_with_both_kinds_of_process(cluster: LocalCluster) -> None:
+def test_a_waiting_flow_that_was_not_strict_continues_with_its_journal(cluster: LocalCluster) -> None:
+    effects = []
+
+    def flow() -> str:
+        day = current_context().step("book", lambda: effects.append("booked") or MONDAY.date())
+        current_context().sleep(60)
+        return day
+
+    lenient, strict = App(), App()
+    sent = lenient.task(name="flow", strict=False)(flow).send()
+    strict.task(name="flow")(flow)
+    cluster.add_worker(lenient)
+    cluster.run_until_idle()
+    lenient.reconfigure(queues=["retired"])
+    cluster.add_worker(strict)
+    cluster.advance(60)
+    assert (sent.result(0), effects) == ("2030-01-07", ["booked"])
+
+
+def test_a_rollout_of_another_default_policy(cluster: LocalCluster) -> None:
     is_down, done = True, []
 
-    def deploy(app: Worker) -> Task[..., Any]:
+    def deploy(app: App) -> Task[..., Any]:
         @app.task(name="mail")
         def mail(sender: str) -> None:
             if is_down:
@@ -176,7 +189,7 @@ def test_a_rollout_with_both_kinds_of_process(cluster: LocalCluster) -> None:
         cluster.add_worker(app)
         return mail
 
-    old = deploy(Worker(application="shop"))
+    old = deploy(App(application="shop", retry=RetryPolicy(max_attempts=3)))
     old.recurring("ada", cron="0 1 * * *").schedule("schedule")
     (nightly,) = cluster.jobs("nightly")
     new = deploy(App(application="shop"))
@@ -201,15 +214,15 @@ def test_a_rollout_with_both_kinds_of_process(cluster: LocalCluster) -> None:
 
 
 @pytest.mark.suite("long")
-async def test_both_kinds_serve_side_by_side_and_their_handler_processes_keep_their_defaults(address: str) -> None:
-    apps = [kind([address], queues=[kind.__name__.lower()], processes=1) for kind in (Worker, App)]
-    tasks = [app.task(name="rollout.flow", process=True)(is_strict) for app in apps]
+async def test_a_handler_process_is_as_strict_as_the_task_of_its_worker(address: str) -> None:
+    apps = [App([address], queues=[queue], processes=1) for queue in ("lenient", "strict")]
+    tasks = [app.task(name="rollout.flow", process=True, strict=app is apps[1])(is_strict) for app in apps]
     async with asyncio.TaskGroup() as group:
         for app in apps:
             group.create_task(app.serve())
         try:
             for task in tasks:
-                sent = [await task.using(queue=queue).asend() for queue in ("worker", "app")]
+                sent = [await task.using(queue=queue).asend() for queue in ("lenient", "strict")]
                 assert [await one.aresult(DEADLINE_S) for one in sent] == [False, True]
         finally:
             for app in apps:
@@ -232,7 +245,7 @@ def through_outbox(cluster: LocalCluster, prepared: Any, request_id: str) -> Non
         engine.dispose()
 
 
-def ways(cluster: LocalCluster, app: Worker, number: int, key: str) -> dict[str, Callable[[str], object]]:
+def ways(cluster: LocalCluster, app: App, number: int, key: str) -> dict[str, Callable[[str], object]]:
     """Returns the ways to send with a request id. Calls with several jobs mix all three sources of a policy."""
     task = task_of(app)
     mixed = (task_of(app, "quick", at_most_once=True), task, task_of(app, "own", retry=LONG_RETRY))
@@ -260,7 +273,7 @@ def ways(cluster: LocalCluster, app: Worker, number: int, key: str) -> dict[str,
 
 
 @pytest.mark.suite("long")
-@pytest.mark.parametrize(("first", "second"), [*permutations(("Worker", "App", "derived"), 2), ("new", "Worker")])
+@pytest.mark.parametrize(("first", "second"), [*permutations(("plain", "App", "derived"), 2), ("new", "plain")])
 def test_a_repeat_may_differ_in_the_default_policy_only(cluster: LocalCluster, first: str, second: str) -> None:
     for way, send in ways(cluster, APPLICATIONS[first](), 1, "ada").items():
         send(way)
