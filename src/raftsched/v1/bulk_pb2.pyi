@@ -113,7 +113,7 @@ class PreviewBulkActionRequest(_message.Message):
     def __init__(self, action: _Optional[_Union[BulkAction, _Mapping]] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
 
 class PreviewBulkActionResponse(_message.Message):
-    __slots__ = ("count", "next_page_token", "index", "newest_id", "example_ids", "due_jobs", "matches", "progress")
+    __slots__ = ("count", "next_page_token", "index", "newest_id", "example_ids", "due_jobs", "matches", "progress", "counted")
     COUNT_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -122,6 +122,7 @@ class PreviewBulkActionResponse(_message.Message):
     DUE_JOBS_FIELD_NUMBER: _ClassVar[int]
     MATCHES_FIELD_NUMBER: _ClassVar[int]
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    COUNTED_FIELD_NUMBER: _ClassVar[int]
     count: int
     next_page_token: str
     index: int
@@ -130,7 +131,8 @@ class PreviewBulkActionResponse(_message.Message):
     due_jobs: DueJobs
     matches: _containers.RepeatedCompositeFieldContainer[BulkMatch]
     progress: _job_pb2.SearchProgress
-    def __init__(self, count: _Optional[int] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., newest_id: _Optional[int] = ..., example_ids: _Optional[_Iterable[int]] = ..., due_jobs: _Optional[_Union[DueJobs, _Mapping]] = ..., matches: _Optional[_Iterable[_Union[BulkMatch, _Mapping]]] = ..., progress: _Optional[_Union[_job_pb2.SearchProgress, _Mapping]] = ...) -> None: ...
+    counted: str
+    def __init__(self, count: _Optional[int] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., newest_id: _Optional[int] = ..., example_ids: _Optional[_Iterable[int]] = ..., due_jobs: _Optional[_Union[DueJobs, _Mapping]] = ..., matches: _Optional[_Iterable[_Union[BulkMatch, _Mapping]]] = ..., progress: _Optional[_Union[_job_pb2.SearchProgress, _Mapping]] = ..., counted: _Optional[str] = ...) -> None: ...
 
 class BulkMatch(_message.Message):
     __slots__ = ("text", "count")
@@ -141,12 +143,14 @@ class BulkMatch(_message.Message):
     def __init__(self, text: _Optional[str] = ..., count: _Optional[int] = ...) -> None: ...
 
 class CreateBulkActionRequest(_message.Message):
-    __slots__ = ("action", "request_id")
+    __slots__ = ("action", "request_id", "counted")
     ACTION_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    COUNTED_FIELD_NUMBER: _ClassVar[int]
     action: BulkAction
     request_id: str
-    def __init__(self, action: _Optional[_Union[BulkAction, _Mapping]] = ..., request_id: _Optional[str] = ...) -> None: ...
+    counted: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, action: _Optional[_Union[BulkAction, _Mapping]] = ..., request_id: _Optional[str] = ..., counted: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class CreateBulkActionResponse(_message.Message):
     __slots__ = ("action", "index")

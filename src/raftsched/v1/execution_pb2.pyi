@@ -209,7 +209,7 @@ class Progress(_message.Message):
     def __init__(self, value: _Optional[bytes] = ..., total: _Optional[float] = ..., message: _Optional[str] = ..., attempt: _Optional[int] = ..., report_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class ExecutionFilter(_message.Message):
-    __slots__ = ("namespace", "states", "handler", "labels", "queue", "since", "until", "error_class", "error_contains", "failure_group", "job_id", "job_name", "name_contains", "unresolved", "search_steps", "parent_job_id", "text", "payload_contains", "key", "arguments")
+    __slots__ = ("namespace", "states", "handler", "labels", "queue", "since", "until", "error_class", "error_contains", "failure_group", "job_id", "job_name", "name_contains", "unresolved", "search_steps", "parent_job_id", "text", "payload_contains", "key", "arguments", "retrying")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -244,6 +244,7 @@ class ExecutionFilter(_message.Message):
     PAYLOAD_CONTAINS_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     ARGUMENTS_FIELD_NUMBER: _ClassVar[int]
+    RETRYING_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     states: _containers.RepeatedScalarFieldContainer[ExecutionState]
     handler: str
@@ -264,7 +265,8 @@ class ExecutionFilter(_message.Message):
     payload_contains: str
     key: str
     arguments: _containers.ScalarMap[str, str]
-    def __init__(self, namespace: _Optional[str] = ..., states: _Optional[_Iterable[_Union[ExecutionState, str]]] = ..., handler: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., error_class: _Optional[str] = ..., error_contains: _Optional[str] = ..., failure_group: _Optional[str] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., name_contains: _Optional[str] = ..., unresolved: bool = ..., search_steps: bool = ..., parent_job_id: _Optional[int] = ..., text: _Optional[str] = ..., payload_contains: _Optional[str] = ..., key: _Optional[str] = ..., arguments: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    retrying: bool
+    def __init__(self, namespace: _Optional[str] = ..., states: _Optional[_Iterable[_Union[ExecutionState, str]]] = ..., handler: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., error_class: _Optional[str] = ..., error_contains: _Optional[str] = ..., failure_group: _Optional[str] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., name_contains: _Optional[str] = ..., unresolved: bool = ..., search_steps: bool = ..., parent_job_id: _Optional[int] = ..., text: _Optional[str] = ..., payload_contains: _Optional[str] = ..., key: _Optional[str] = ..., arguments: _Optional[_Mapping[str, str]] = ..., retrying: bool = ...) -> None: ...
 
 class Attempt(_message.Message):
     __slots__ = ("number", "worker", "lease_time", "start_time", "end_time", "outcome", "error", "error_class", "token", "output")

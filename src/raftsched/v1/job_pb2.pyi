@@ -630,7 +630,7 @@ class SearchProgress(_message.Message):
     def __init__(self, fraction: _Optional[float] = ...) -> None: ...
 
 class JobFilter(_message.Message):
-    __slots__ = ("namespace", "state", "handler", "labels", "queue", "name_contains", "last_outcomes", "recurring", "search_steps", "parent_job_id", "text", "payload_contains", "key", "arguments")
+    __slots__ = ("namespace", "state", "handler", "labels", "queue", "name_contains", "last_outcomes", "recurring", "search_steps", "parent_job_id", "text", "payload_contains", "key", "arguments", "retrying")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -659,6 +659,7 @@ class JobFilter(_message.Message):
     PAYLOAD_CONTAINS_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     ARGUMENTS_FIELD_NUMBER: _ClassVar[int]
+    RETRYING_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     state: JobState
     handler: str
@@ -673,7 +674,8 @@ class JobFilter(_message.Message):
     payload_contains: str
     key: str
     arguments: _containers.ScalarMap[str, str]
-    def __init__(self, namespace: _Optional[str] = ..., state: _Optional[_Union[JobState, str]] = ..., handler: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., name_contains: _Optional[str] = ..., last_outcomes: _Optional[_Iterable[_Union[RunOutcome, str]]] = ..., recurring: bool = ..., search_steps: bool = ..., parent_job_id: _Optional[int] = ..., text: _Optional[str] = ..., payload_contains: _Optional[str] = ..., key: _Optional[str] = ..., arguments: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    retrying: bool
+    def __init__(self, namespace: _Optional[str] = ..., state: _Optional[_Union[JobState, str]] = ..., handler: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., name_contains: _Optional[str] = ..., last_outcomes: _Optional[_Iterable[_Union[RunOutcome, str]]] = ..., recurring: bool = ..., search_steps: bool = ..., parent_job_id: _Optional[int] = ..., text: _Optional[str] = ..., payload_contains: _Optional[str] = ..., key: _Optional[str] = ..., arguments: _Optional[_Mapping[str, str]] = ..., retrying: bool = ...) -> None: ...
 
 class ListJobsResponse(_message.Message):
     __slots__ = ("jobs", "next_page_token", "index", "progress")

@@ -12,7 +12,7 @@ class BulkKind(StrEnum):
     * PAUSE_JOBS: SCHEDULED, BLOCKED and UPSTREAM_FAILED jobs, and COMPLETED jobs with a queued run or a backfill.
     * RESUME_JOBS: PAUSED jobs.
     * CANCEL_JOBS: Unfinished jobs. A job is refused while one of its executions is leased or running.
-    * DELETE_JOBS: All jobs. A job is refused while one of its executions is leased or running.
+    * DELETE_JOBS: All jobs, with their descendants. A job is refused while one of its executions is leased or running.
     """
 
     __module__ = "raftsched.client.types.bulk_actions"

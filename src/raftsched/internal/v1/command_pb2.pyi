@@ -743,14 +743,16 @@ class DiscardDeadLetters(_message.Message):
     def __init__(self, executions: _Optional[bytes] = ...) -> None: ...
 
 class CreateBulkAction(_message.Message):
-    __slots__ = ("action", "key", "fingerprint")
+    __slots__ = ("action", "key", "fingerprint", "counted")
     ACTION_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     FINGERPRINT_FIELD_NUMBER: _ClassVar[int]
+    COUNTED_FIELD_NUMBER: _ClassVar[int]
     action: bytes
     key: str
     fingerprint: bytes
-    def __init__(self, action: _Optional[bytes] = ..., key: _Optional[str] = ..., fingerprint: _Optional[bytes] = ...) -> None: ...
+    counted: bytes
+    def __init__(self, action: _Optional[bytes] = ..., key: _Optional[str] = ..., fingerprint: _Optional[bytes] = ..., counted: _Optional[bytes] = ...) -> None: ...
 
 class CancelBulkAction(_message.Message):
     __slots__ = ("action",)
