@@ -39,7 +39,7 @@ const (
 	BulkKind_BULK_KIND_RESUME_JOBS BulkKind = 5
 	// Unfinished jobs. A job is refused while one of its executions is leased or running.
 	BulkKind_BULK_KIND_CANCEL_JOBS BulkKind = 6
-	// All jobs. A job is refused while one of its executions is leased or running.
+	// All jobs, with their descendants. A job is refused while one of its executions is leased or running.
 	BulkKind_BULK_KIND_DELETE_JOBS BulkKind = 7
 )
 
@@ -152,7 +152,8 @@ type BulkAction struct {
 	// Output only.
 	Id   uint64   `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	Kind BulkKind `protobuf:"varint,2,opt,name=kind,proto3,enum=raftsched.v1.BulkKind" json:"kind,omitempty"`
-	// Each item is matched against the filter when the action reaches it, not when the action starts. An action that has
+	// The filter needs a namespace, or "*" for all, unless the caller's grant or a job's id in the filter fixes one. A
+	// response has an empty namespace for all. An item must still match when the action reaches it. An action that has
 	// ended has "(hidden)" in place of each substring, argument value and job key, since those may be personal data.
 	//
 	// Types that are valid to be assigned to Filter:
@@ -586,7 +587,10 @@ type PreviewBulkActionResponse struct {
 	// equal texts from all pages, and keep the first 10 in that order.
 	Matches []*BulkMatch `protobuf:"bytes,7,rep,name=matches,proto3" json:"matches,omitempty"`
 	// Set on every page but the last.
-	Progress      *SearchProgress `protobuf:"bytes,8,opt,name=progress,proto3" json:"progress,omitempty"`
+	Progress *SearchProgress `protobuf:"bytes,8,opt,name=progress,proto3" json:"progress,omitempty"`
+	// An opaque text that identifies this page's matches, for CreateBulkActionRequest.counted. Empty during an upgrade,
+	// until the cluster supports that field.
+	Counted       string `protobuf:"bytes,9,opt,name=counted,proto3" json:"counted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -677,6 +681,13 @@ func (x *PreviewBulkActionResponse) GetProgress() *SearchProgress {
 	return nil
 }
 
+func (x *PreviewBulkActionResponse) GetCounted() string {
+	if x != nil {
+		return x.Counted
+	}
+	return ""
+}
+
 // One of the different texts that a substring matches.
 type BulkMatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -737,7 +748,11 @@ type CreateBulkActionRequest struct {
 	Action *BulkAction            `protobuf:"bytes,1,opt,name=action,proto3" json:"action,omitempty"`
 	// Repeating the request with this id returns the same action, even if the repeat carries the values of a newer
 	// preview.
-	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	RequestId *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	// The field `counted` of every page of the preview, in order. The action then affects only items that the preview has
+	// counted. Without it, an item that begins to match while the action runs may be affected too. Up to 8 MiB in all,
+	// which is enough for several million scattered items, and for far more adjacent ones.
+	Counted       []string `protobuf:"bytes,3,rep,name=counted,proto3" json:"counted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -784,6 +799,13 @@ func (x *CreateBulkActionRequest) GetRequestId() string {
 		return *x.RequestId
 	}
 	return ""
+}
+
+func (x *CreateBulkActionRequest) GetCounted() []string {
+	if x != nil {
+		return x.Counted
+	}
+	return nil
 }
 
 type CreateBulkActionResponse struct {
@@ -1213,7 +1235,7 @@ const file_raftsched_v1_bulk_proto_rawDesc = "" +
 	"\x06action\x18\x01 \x01(\v2\x18.raftsched.v1.BulkActionR\x06action\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x02 \x01(\tR\tpageToken\x12-\n" +
-	"\x04read\x18\x03 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xcc\x02\n" +
+	"\x04read\x18\x03 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xe6\x02\n" +
 	"\x19PreviewBulkActionResponse\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
@@ -1223,14 +1245,16 @@ const file_raftsched_v1_bulk_proto_rawDesc = "" +
 	"exampleIds\x120\n" +
 	"\bdue_jobs\x18\x06 \x01(\v2\x15.raftsched.v1.DueJobsR\adueJobs\x121\n" +
 	"\amatches\x18\a \x03(\v2\x17.raftsched.v1.BulkMatchR\amatches\x128\n" +
-	"\bprogress\x18\b \x01(\v2\x1c.raftsched.v1.SearchProgressR\bprogress\"5\n" +
+	"\bprogress\x18\b \x01(\v2\x1c.raftsched.v1.SearchProgressR\bprogress\x12\x18\n" +
+	"\acounted\x18\t \x01(\tR\acounted\"5\n" +
 	"\tBulkMatch\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\tR\x04text\x12\x14\n" +
-	"\x05count\x18\x02 \x01(\x04R\x05count\"~\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\"\x98\x01\n" +
 	"\x17CreateBulkActionRequest\x120\n" +
 	"\x06action\x18\x01 \x01(\v2\x18.raftsched.v1.BulkActionR\x06action\x12\"\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
+	"request_id\x18\x02 \x01(\tH\x00R\trequestId\x88\x01\x01\x12\x18\n" +
+	"\acounted\x18\x03 \x03(\tR\acountedB\r\n" +
 	"\v_request_id\"b\n" +
 	"\x18CreateBulkActionResponse\x120\n" +
 	"\x06action\x18\x01 \x01(\v2\x18.raftsched.v1.BulkActionR\x06action\x12\x14\n" +

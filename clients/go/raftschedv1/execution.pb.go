@@ -928,8 +928,8 @@ type ExecutionFilter struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// All namespaces when empty.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Matches any of these states. An attempt shorter than half a second is never recorded as RUNNING, so include LEASED
-	// to see everything that is running.
+	// Matches any of these states. FAILED includes DEAD_LETTER. RUNNING includes LEASED, because an attempt shorter than
+	// half a second is never recorded as RUNNING.
 	States  []ExecutionState `protobuf:"varint,2,rep,packed,name=states,proto3,enum=raftsched.v1.ExecutionState" json:"states,omitempty"`
 	Handler string           `protobuf:"bytes,3,opt,name=handler,proto3" json:"handler,omitempty"`
 	// The job must have all of these labels.
@@ -961,8 +961,10 @@ type ExecutionFilter struct {
 	PayloadContains string            `protobuf:"bytes,24,opt,name=payload_contains,json=payloadContains,proto3" json:"payload_contains,omitempty"`
 	Key             string            `protobuf:"bytes,25,opt,name=key,proto3" json:"key,omitempty"`
 	Arguments       map[string]string `protobuf:"bytes,26,rep,name=arguments,proto3" json:"arguments,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Matches the executions that have failed, and wait for their retry. Use it instead of `states`.
+	Retrying      bool `protobuf:"varint,27,opt,name=retrying,proto3" json:"retrying,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExecutionFilter) Reset() {
@@ -1133,6 +1135,13 @@ func (x *ExecutionFilter) GetArguments() map[string]string {
 		return x.Arguments
 	}
 	return nil
+}
+
+func (x *ExecutionFilter) GetRetrying() bool {
+	if x != nil {
+		return x.Retrying
+	}
+	return false
 }
 
 type Attempt struct {
@@ -4021,7 +4030,7 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x18\n" +
 	"\aattempt\x18\x04 \x01(\rR\aattempt\x12;\n" +
 	"\vreport_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"reportTime\"\xfd\x06\n" +
+	"reportTime\"\x99\a\n" +
 	"\x0fExecutionFilter\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x124\n" +
 	"\x06states\x18\x02 \x03(\x0e2\x1c.raftsched.v1.ExecutionStateR\x06states\x12\x18\n" +
@@ -4046,7 +4055,8 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x04text\x18\x17 \x01(\tR\x04text\x12)\n" +
 	"\x10payload_contains\x18\x18 \x01(\tR\x0fpayloadContains\x12\x10\n" +
 	"\x03key\x18\x19 \x01(\tR\x03key\x12J\n" +
-	"\targuments\x18\x1a \x03(\v2,.raftsched.v1.ExecutionFilter.ArgumentsEntryR\targuments\x1a9\n" +
+	"\targuments\x18\x1a \x03(\v2,.raftsched.v1.ExecutionFilter.ArgumentsEntryR\targuments\x12\x1a\n" +
+	"\bretrying\x18\x1b \x01(\bR\bretrying\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a<\n" +

@@ -3461,7 +3461,8 @@ type JobFilter struct {
 	Queue  string            `protobuf:"bytes,5,opt,name=queue,proto3" json:"queue,omitempty"`
 	// A substring of the name, ignoring case.
 	NameContains string `protobuf:"bytes,6,opt,name=name_contains,json=nameContains,proto3" json:"name_contains,omitempty"`
-	// Job.last_run has any of these outcomes. SKIPPED is not allowed.
+	// Job.last_run has any of these outcomes. FAILED includes DEAD_LETTER, and RUNNING includes LEASED. SKIPPED is not
+	// allowed.
 	LastOutcomes []RunOutcome `protobuf:"varint,7,rep,packed,name=last_outcomes,json=lastOutcomes,proto3,enum=raftsched.v1.RunOutcome" json:"last_outcomes,omitempty"`
 	// Matches only jobs with a cron or an interval, and their downstream jobs.
 	Recurring bool `protobuf:"varint,20,opt,name=recurring,proto3" json:"recurring,omitempty"`
@@ -3482,7 +3483,9 @@ type JobFilter struct {
 	// name is a path, such as "order.id", "items.0.sku" or "items.*.sku", and "0" is the first positional argument. The
 	// value 4711 matches that number and that string. In double quotes, a value is a JSON string, and matches only a
 	// string. Up to 10 arguments. The default order is NEWEST.
-	Arguments     map[string]string `protobuf:"bytes,26,rep,name=arguments,proto3" json:"arguments,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Arguments map[string]string `protobuf:"bytes,26,rep,name=arguments,proto3" json:"arguments,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Job.last_run has failed, and waits for its retry. Use it instead of last_outcomes.
+	Retrying      bool `protobuf:"varint,27,opt,name=retrying,proto3" json:"retrying,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3613,6 +3616,13 @@ func (x *JobFilter) GetArguments() map[string]string {
 		return x.Arguments
 	}
 	return nil
+}
+
+func (x *JobFilter) GetRetrying() bool {
+	if x != nil {
+		return x.Retrying
+	}
+	return false
 }
 
 type ListJobsResponse struct {
@@ -6075,7 +6085,7 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x10payload_previews\x18\x1e \x01(\bR\x0fpayloadPreviews\x12\x1b\n" +
 	"\thost_jobs\x18\x1f \x01(\bR\bhostJobs\",\n" +
 	"\x0eSearchProgress\x12\x1a\n" +
-	"\bfraction\x18\x01 \x01(\x01R\bfraction\"\x9d\x05\n" +
+	"\bfraction\x18\x01 \x01(\x01R\bfraction\"\xb9\x05\n" +
 	"\tJobFilter\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.raftsched.v1.JobStateR\x05state\x12\x18\n" +
@@ -6090,7 +6100,8 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x04text\x18\x17 \x01(\tR\x04text\x12)\n" +
 	"\x10payload_contains\x18\x18 \x01(\tR\x0fpayloadContains\x12\x10\n" +
 	"\x03key\x18\x19 \x01(\tR\x03key\x12D\n" +
-	"\targuments\x18\x1a \x03(\v2&.raftsched.v1.JobFilter.ArgumentsEntryR\targuments\x1a9\n" +
+	"\targuments\x18\x1a \x03(\v2&.raftsched.v1.JobFilter.ArgumentsEntryR\targuments\x12\x1a\n" +
+	"\bretrying\x18\x1b \x01(\bR\bretrying\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a<\n" +
