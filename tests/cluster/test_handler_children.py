@@ -138,7 +138,6 @@ def shop(node: Cluster, tmp_path: Path) -> Shop:
 def test_the_children_of_a_handler_work(shop: Shop, command: list[str], parts: list[str]) -> None:
     shop.write(*parts)
     assert shop.outcomes(command) == {**WELL, "inherited": ""}
-    assert shop.log.count("would hang") == (LIBRARY in parts or IMPORT in parts)
 
 
 def test_a_workers_module_can_still_set_grpcs_other_variables(shop: Shop) -> None:
@@ -208,7 +207,7 @@ def test_the_children_of_a_program_with_an_open_client_work(shop: Shop) -> None:
     """
     shop.write(source)
     # Without a worker, gRPC shuts down for the fork, so a client in the child is not refused.
-    assert shop.output() == f"{WELL | {'client': 0, 'inherited': ''}}\n"
+    assert shop.output() == f"{WELL | {'client': 0, 'library': 0, 'inherited': ''}}\n"
 
 
 FORK_AND_CALL = """
@@ -217,7 +216,7 @@ FORK_AND_CALL = """
             with SyncClient() as client:
                 print("leader", client.status().leader, "library", call_library(), flush=True)
         except Exception as error:
-            print(type(error).__name__, flush=True)
+            print(error, type(error).__name__, flush=True)
         os._exit(0)
     os.wait()
 """
@@ -254,9 +253,29 @@ LIBRARY_IN_CHILD = """
 )
 def test_a_library_works_in_the_child_of_a_program_with_a_client(shop: Shop, earlier: list[str]) -> None:
     shop.write(*earlier, LIBRARY_IN_CHILD)
+    assert "library 2" in shop.output()
+
+
+@pytest.mark.parametrize("earlier", [[], [OPEN_CLIENT]])
+def test_a_library_that_would_hang_in_a_child_raises_also_on_its_inherited_channel(
+    shop: Shop, earlier: list[str]
+) -> None:
+    fork = """
+        call_library()
+        if not os.fork():
+            try:
+                call_library()
+            except Exception as error:
+                print(type(error).__name__, error, flush=True)
+            os._exit(0)
+        os.wait()
+        print("parent", call_library())
+    """
+    shop.write(CLIENT, *earlier, LIBRARY, fork)
     output = shop.output()
-    assert "library 2" in output
-    assert "would hang" not in output
+    assert "ForkedWhileOpen" in output
+    assert '"spawn"' in output
+    assert "parent 2" in output
 
 
 def test_the_children_of_an_asyncio_client_with_idle_streams_do_not_crash(shop: Shop) -> None:
@@ -312,7 +331,7 @@ def test_a_watch_continues_after_a_fork_and_the_childs_client_is_refused(shop: S
     assert "child 7 True" in shop.output()
 
 
-def test_a_fork_names_the_cure_if_a_library_was_imported_only_after_a_client_had_connected(shop: Shop) -> None:
+def test_a_child_names_the_cure_if_a_library_was_imported_only_after_a_client_had_connected(shop: Shop) -> None:
     # A thread gets the name by which it is recognized only once it runs.
     wait = """
         from raftsched.client.transport.host import _grpc_has_threads
@@ -320,7 +339,7 @@ def test_a_fork_names_the_cure_if_a_library_was_imported_only_after_a_client_had
         until(_grpc_has_threads, "gRPC's threads run")
     """
     shop.write(CLIENT, LIBRARY, wait, FORK_AND_CALL)
-    assert "GRPC_ENABLE_FORK_SUPPORT=1\nForkedWhileOpen\n" in shop.output()
+    assert "GRPC_ENABLE_FORK_SUPPORT=1 ForkedWhileOpen\n" in shop.output()
     shop.environment["GRPC_ENABLE_FORK_SUPPORT"] = "1"
     assert "leader 1 library 2" in shop.output()
 

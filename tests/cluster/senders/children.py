@@ -1,10 +1,12 @@
 """Starts child processes in each usual way, for test_handler_children.py. Importing it does not import gRPC."""
 
+import asyncio
 import multiprocessing
 import os
 import subprocess
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
+from typing import Any
 
 from raftsched import App, ForkedWhileOpen, SyncClient
 
@@ -70,6 +72,25 @@ def _open_client() -> int:
     return 0
 
 
+def _use_other_library() -> int:
+    """Both of gRPC's APIs would hang, whatever their timeout."""
+    import grpc
+
+    async def call(api: Any) -> None:
+        channel = api.insecure_channel(os.environ["RAFTSCHED_NODES"], [("grpc.enable_http_proxy", 0)])
+        response = channel.unary_unary("/grpc.health.v1.Health/Check")(b"", timeout=_DEADLINE_S)
+        if api is grpc.aio:
+            await response
+
+    refusals = 0
+    for api in (grpc, grpc.aio):
+        try:
+            asyncio.run(call(api))
+        except ForkedWhileOpen as error:
+            refusals += "spawn" in str(error)
+    return refusals // 2
+
+
 # Each returns 1 if all is well.
 WAYS: dict[str, Callable[[], int]] = {
     "fork": lambda: _in_fork(threads),
@@ -79,6 +100,7 @@ WAYS: dict[str, Callable[[], int]] = {
     "preexec_fn": _before_exec,
     "send": lambda: _in_fork(_send),
     "client": lambda: _in_fork(_open_client),
+    "library": lambda: _in_fork(_use_other_library),
 }
 
 

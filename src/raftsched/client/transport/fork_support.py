@@ -15,7 +15,6 @@ refuses to fork.
 
 import contextlib
 import functools
-import logging
 import os
 import sys
 from collections.abc import Callable, Iterator
@@ -23,8 +22,6 @@ from types import ModuleType
 
 from raftsched.client.transport import stand_in
 from raftsched.common import system
-
-logger = logging.getLogger(__name__)
 
 VARIABLE = "GRPC_ENABLE_FORK_SUPPORT"
 # Earlier releases of grpcio do not crash children.
@@ -38,13 +35,14 @@ _CHILDREN_CRASH = (
 
 # Whether raftsched has set the variable, which `start_grpc` then removes.
 _has_set_variable = False
+# Whether raftsched had set the variable before anybody imported gRPC, and has left it set since.
+_has_set_it_first = False
 # Whether raftsched was the first to import gRPC, and the variable was 0 then.
 _was_zero_at_import = False
 # Whether `start_grpc` has run in this process, or in one that it was forked from.
 has_started = False
 # Whether fork support is known to be off. It is False if other code may have started gRPC first.
 is_off = False
-_has_warned = False
 # The workers that are serving while fork support may be on.
 _exposed_workers: set[object] = set()
 # Whether a trial has found fork support on. It is None until a trial has had a result.
@@ -53,10 +51,11 @@ _is_on: bool | None = None
 
 def turn_off_fork_support() -> None:
     """Decides for a worker, before the application's code runs. That code can still change gRPC's other settings."""
-    global _has_set_variable
+    global _has_set_variable, _has_set_it_first
     if not has_started and stand_in.current is None and VARIABLE not in os.environ:
         os.environ[VARIABLE] = "0"
         _has_set_variable = True
+        _has_set_it_first = "grpc" not in sys.modules
 
 
 @contextlib.contextmanager
@@ -87,7 +86,7 @@ def start_grpc() -> None:
     if not is_shared and not _will_fork():
         turn_off_fork_support()
     is_zero = os.environ.get(VARIABLE) == "0"
-    is_off = is_zero and _was_zero_at_import and not is_shared
+    is_off = is_zero and (_has_set_it_first or (_was_zero_at_import and not is_shared))
     if is_zero and _has_set_variable:
         # A channel connects only for a call. Lighter objects do not start the core in every release.
         grpc.insecure_channel("unix:unused").close()
@@ -98,18 +97,6 @@ def start_grpc() -> None:
 def turn_off_in_new_processes() -> None:
     """A handler process imports the main module before any code of the worker runs, so only a variable reaches it."""
     os.environ.setdefault(VARIABLE, "0")
-
-
-def warn_if_child_may_hang() -> None:
-    """Call it before a fork that gRPC has not shut down for. Nothing shows whether the child will use gRPC."""
-    global _has_warned
-    if _has_set_variable and not _has_warned and _other_code_uses(sys.modules["grpc"]):
-        _has_warned = True
-        logger.warning(
-            "gRPC's fork support is off, so another gRPC library would hang in this forked child: start such a child"
-            ' with the method "spawn" or, if this process runs no worker, set the environment variable %s=1',
-            VARIABLE,
-        )
 
 
 @contextlib.contextmanager
@@ -156,9 +143,10 @@ def _watch_forks() -> None:
 
 def _refuse_fork(fork: Callable[[], int]) -> None:
     """gRPC cannot be asked for its setting, so a trial precedes the first fork. Most programs never get here."""
-    global _is_on
+    global _is_on, is_off
     if _exposed_workers and _is_on is None:
         _is_on = _restarts_threads(fork)
+        is_off = _is_on is False
     if _exposed_workers and _is_on:
         raise RuntimeError(_CHILDREN_CRASH)
 

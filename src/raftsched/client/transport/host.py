@@ -1,8 +1,8 @@
 """Fork safety for gRPC, and checks that gRPC can work in this process at all.
 
 After a fork with an open channel, during interpreter shutdown or under eventlet, a gRPC call would hang regardless of
-its timeout. The client raises an error instead. None of this applies to the sends of tasks, which do not use the
-gRPC library (sockets.py).
+its timeout. The client raises an error instead, and so does any other gRPC library in such a child. None of this
+applies to the sends of tasks, which do not use the gRPC library (sockets.py).
 
 Blocking clients disconnect before a fork. If nothing else uses gRPC, it then shuts down, and the child starts afresh.
 """
@@ -13,7 +13,7 @@ import sys
 import time
 import weakref
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from raftsched.client.errors import CannotCallHere, ForkedWhileOpen
 from raftsched.client.transport import fork_support, greenlets
@@ -36,6 +36,8 @@ _awaits_threads = True
 # The process whose gRPC did not shut down for its last fork, although no client had a channel. Clients cannot work in
 # its children.
 _threads_pid: int | None = None
+# Whether gRPC was running without its fork support at the last fork, so that no library can use it in the child.
+_breaks_child = False
 
 # The Linux names of the threads of gRPC's C core.
 _GRPC_THREADS = frozenset({b"event_engine", b"lifeguard", b"grpc_global_tim", b"grpc_shutdown"})
@@ -46,18 +48,17 @@ _POLL_INTERVAL_S = 0.002
 
 
 def _before_fork() -> None:
-    global _threads_pid
+    global _threads_pid, _breaks_child
     if _lacks_threads():
         return
     if fork_support.has_started:
         for disconnect in list(_open_clients.values()):
             disconnect()
         _wait_for_grpc_threads()
-        if _channels or _grpc_has_threads():
-            fork_support.warn_if_child_may_hang()
     is_off = fork_support.is_off or os.environ.get(fork_support.VARIABLE) == "0"
     # An open client's stream may keep the thread of `grpc.aio` alive, which not even fork support restarts.
     _threads_pid = os.getpid() if (is_off or _open_clients) and not _channels and _grpc_has_threads() else None
+    _breaks_child = is_off and (bool(_channels) or _threads_pid is not None)
 
 
 def _wait_for_grpc_threads() -> None:
@@ -103,7 +104,23 @@ def _lacks_threads() -> bool:
     return bool(_inherited) or _threads_pid not in (None, os.getpid())
 
 
-system.register_at_fork(before=_before_fork, after_in_child=_notice_fork)
+def _after_fork_in_child() -> None:
+    _notice_fork()
+    cygrpc: Any = sys.modules.get("grpc._cython.cygrpc")
+    if _breaks_child and cygrpc is not None:
+        # gRPC has no hook for this. Each blocking call creates such an operation, also on an inherited channel.
+        cygrpc.SendInitialMetadataOperation = cygrpc.AioChannel = _refuse_grpc
+
+
+def _refuse_grpc(*_: object) -> NoReturn:
+    raise ForkedWhileOpen(
+        "this process was forked while a client, a worker or another gRPC channel was connected: use `app.client`,"
+        ' start the process with the method "spawn", or close the clients before the fork; a program without a worker'
+        f" can instead set the environment variable {fork_support.VARIABLE}=1"
+    )
+
+
+system.register_at_fork(before=_before_fork, after_in_child=_after_fork_in_child)
 
 
 def check_not_exiting() -> None:
@@ -115,10 +132,7 @@ def check_host() -> None:
     """Raises ForkedWhileOpen or CannotCallHere if a gRPC call would hang here. Also patches gRPC under gevent."""
     check_not_exiting()
     if _lacks_threads():
-        raise ForkedWhileOpen(
-            "this process was forked while a client, a worker or another gRPC channel was connected: use `app.client`,"
-            ' start the process with the method "spawn", or close the clients before the fork'
-        )
+        _refuse_grpc()
     if greenlets.under_eventlet():
         raise CannotCallHere("gRPC cannot run on eventlet's threads: use gevent or real threads")
     if greenlets.under_gevent():
