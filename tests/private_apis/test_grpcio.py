@@ -89,18 +89,18 @@ def test_gevent_is_refused_if_the_poller_cannot_get_a_native_thread(monkeypatch:
 
 async def test_no_call_begins_without_the_names_that_we_replace_in_a_forked_child() -> None:
     refuse = mock.Mock(side_effect=InterruptedError)
-    with grpc.insecure_channel("unix:unused") as channel:
-        with mock.patch.multiple(cygrpc, SendInitialMetadataOperation=refuse, AioChannel=refuse):
-            for method, request in (
-                (channel.unary_unary, b""),
-                (channel.unary_stream, b""),
-                (channel.stream_unary, iter([b""])),
-                (channel.stream_stream, iter([b""])),
-            ):
-                with pytest.raises(InterruptedError):
-                    method("/test/unused")(request)
+    refusing = mock.patch.multiple(cygrpc, SendInitialMetadataOperation=refuse, AioChannel=refuse)
+    with grpc.insecure_channel("unix:unused") as channel, refusing:
+        for method, request in (
+            (channel.unary_unary, b""),
+            (channel.unary_stream, b""),
+            (channel.stream_unary, iter([b""])),
+            (channel.stream_stream, iter([b""])),
+        ):
             with pytest.raises(InterruptedError):
-                grpc.aio.insecure_channel("unix:unused")
+                method("/test/unused")(request)
+        with pytest.raises(InterruptedError):
+            grpc.aio.insecure_channel("unix:unused")
 
 
 def test_tls_credentials_can_be_read() -> None:
