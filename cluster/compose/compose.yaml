@@ -37,6 +37,7 @@ x-settings: &settings
   RAFTSCHED_HTTP_LISTEN: "[::]:8100"
   # HTTP without TLS is acceptable here, because the ports are published only on the host's loopback address.
   RAFTSCHED_HTTP_INSECURE: "true"
+  RAFTSCHED_INSECURE: "true"
 
 services:
   # Generates the secrets at the first start. Later starts keep the existing files.

@@ -109,6 +109,9 @@ class Cluster:
         if self._namespaces is not None:
             command = [*self._namespaces.enter(number), *command]
         environment = self._machine(number).environment
+        if self.protection is None:
+            # Earlier releases would refuse the option or the key, but they ignore the variable.
+            environment = {"RAFTSCHED_INSECURE": "true", **environment}
         if len(self.addresses) == 1:
             # An empty single node would otherwise wait before it bootstraps. Releases without the variable ignore it.
             environment = {"RAFTSCHED_NEW_CLUSTER": "true", **environment}

@@ -41,7 +41,7 @@ class Watch:
 
 os.environ["OPENBLAS_NUM_THREADS"] = "4"
 sys.meta_path.insert(0, Watch())
-main(["node", "--id=1", "--listen=127.0.0.1:7400", "--data", sys.argv[1]])
+main(["node", "--id=1", "--listen=127.0.0.1:7400", "--insecure", "--data", sys.argv[1]])
 """
 
 

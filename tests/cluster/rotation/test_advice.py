@@ -53,6 +53,12 @@ def test_the_advice_protects_a_cluster_under_load(tmp_path: Path, monkeypatch: p
             follow_advice("auth enforce", tmp_path)
             with load.running_a_new_job():
                 until(lambda: protection()["state"] == "PROTECTED", "the cluster is protected", every_s=0.5)
+            with load.running_a_new_job():
+                # The stored access mode stands in for the setting auth.enforce.
+                assert cluster.nodes[1].terminate() == 0
+                cluster.nodes[1].command.append("--no-insecure")
+                cluster.nodes[1].start()
+                until(lambda: protection()["state"] == "PROTECTED", "node 1 is back", every_s=0.5)
             # The harness has no token with which to read the jobs and the digests.
             command("auth", "open")
             for address in cluster.addresses.values():

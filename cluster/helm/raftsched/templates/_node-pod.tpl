@@ -18,6 +18,7 @@ RAFTSCHED_TLS_REQUIRE_CLIENT_CERTIFICATE: "false"
 RAFTSCHED_HTTP_CERTIFICATE: /etc/raftsched/tls/tls.crt
 RAFTSCHED_HTTP_KEY: /etc/raftsched/tls/tls.key
 {{- else }}
+RAFTSCHED_INSECURE: "true"
 RAFTSCHED_HTTP_INSECURE: "true"
 {{- end }}
 {{- end }}

@@ -45,7 +45,7 @@ _PORTS_UNKNOWN = (
 def auth() -> None:
     """Switch the checks of tokens and roles on or off.
 
-    A new cluster is open: every caller may do everything. To secure it, create tokens and distribute them, run `auth
+    In an open cluster, every caller may do everything. To secure it, create tokens and distribute them, run `auth
     observe` until it lists no recent call, and then run `auth enforce`.
     """
 
@@ -147,7 +147,7 @@ def _protection(connection: Connection, client: SyncClient) -> Protection | None
 def open_cluster(connection: Connection) -> None:
     """Let every caller do everything again.
 
-    The tokens are kept.
+    The tokens are kept. A node that only its roles have protected then needs --insecure at its next start.
 
     \b
     Examples:

@@ -155,9 +155,9 @@ def taken_port(address: str) -> int | None:
 
 
 def node_arguments(number: int, addresses: Mapping[int, str], data_dir: Path, cluster_id: str) -> list[str]:
-    """Returns the `raftsched` arguments that start node `number` of a local cluster."""
+    """Returns the `raftsched` arguments that start node `number` of an open cluster on loopback."""
     arguments = ["node", "--id", str(number), "--data", str(data_dir), "--listen", addresses[number]]
-    arguments += ["--cluster-id", cluster_id]
+    arguments += ["--cluster-id", cluster_id, "--insecure"]
     for peer, address in addresses.items():
         arguments += ["--peer", f"{peer}={address}"]
     return arguments

@@ -1,1 +1,1 @@
-"""`raftsched node` and `raftsched repair`: reading a node's settings, and locking its data directory."""
+"""`raftsched node` and `raftsched repair`: reading and checking a node's settings, and locking its data directory."""

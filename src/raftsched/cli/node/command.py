@@ -1,7 +1,8 @@
 """`raftsched node`: runs one node of a cluster in the foreground.
 
-The command merges the settings (`settings.py`), locks the data directory (`data_directory.py`), and then calls
-`api/run.py`. It turns startup errors and fatal errors into advice for the operator.
+The command merges the settings (`settings.py`), checks that they protect the node (`protection.py`), locks the data
+directory (`data_directory.py`), and then calls `api/run.py`. It turns startup errors and fatal errors into advice for
+the operator.
 """
 
 import logging
@@ -99,6 +100,12 @@ _PATH = HomePath(path_type=Path)
     "rolled back to the previous release.  [default: off]",
 )
 @click.option(
+    "--insecure/--no-insecure",
+    default=None,
+    help="Start even if a port admits anyone, or is unencrypted beyond loopback. This turns no protection off.  "
+    "[default: off]",
+)
+@click.option(
     "--tls-certificate",
     type=_PATH,
     help="PEM file with this node's certificate. TLS also needs the key and the CA.  [default: no TLS]",
@@ -142,14 +149,16 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
     SIGTERM drains the node: it accepts no new calls, hands its work to the other nodes, and exits with 0. SIGKILL loses
     nothing either, because every committed change is on a majority's disks. SIGHUP reloads certificates and secrets.
 
-    \b
-    Three nodes on one machine, each in a terminal of its own:
-      raftsched node --id 1 --data d1 --listen 127.0.0.1:7101 --peer 2=127.0.0.1:7102 --peer 3=127.0.0.1:7103
-      raftsched node --id 2 --data d2 --listen 127.0.0.1:7102 --peer 1=127.0.0.1:7101 --peer 3=127.0.0.1:7103
-      raftsched node --id 3 --data d3 --listen 127.0.0.1:7103 --peer 1=127.0.0.1:7101 --peer 2=127.0.0.1:7102
+    A node refuses to start unprotected: each port must authenticate its callers, and be encrypted or on loopback.
 
     \b
-    The same as a file, for --config (paths are relative to the file):
+    A protected cluster of three machines, and an open node for an experiment:
+      raftsched cluster init production 10.0.0.1 10.0.0.2 10.0.0.3
+      raftsched node --config production/node-1/node.toml       (and likewise on the other machines)
+      raftsched node --id 1 --data d1 --listen 127.0.0.1:7101 --insecure
+
+    \b
+    A file for --config, with mutual TLS (paths are relative to the file):
       node_id = 1
       data_dir = "/var/lib/raftsched"
       listen = "0.0.0.0:7100"
@@ -193,6 +202,11 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
             logger.warning("%s", warning)
         _require_verified_grpc()
         try:
+            if not settings.get("insecure"):
+                # Imported here so that client commands start without loading the storage layer.
+                from raftsched.cli.node.protection import require_protection
+
+                require_protection(config)
             with claimed(config.data_dir, config.node_id, config.cluster_id):
                 _run(config)
         except OtherFormat as error:

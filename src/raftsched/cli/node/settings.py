@@ -393,6 +393,7 @@ _KEYS: dict[str, _Reader] = {
     "peers": _peers,
     "routes": _peers,
     "new_cluster": _flag,
+    "insecure": _flag,
     "tls": _prefixed,
     "cluster_secret_file": _path,
     "http": _prefixed,

@@ -50,11 +50,14 @@ def counts(view: View) -> Counts:
     return Counts(job_table.count(view), executions, view.entries(view.tables.dead_letters))
 
 
+def access_mode(view: View) -> int:
+    return int.from_bytes(view.get(view.tables.meta, meta_keys.META_ACCESS_MODE) or b"") or access_pb2.ACCESS_MODE_OPEN
+
+
 def backup_contents(view: View) -> cluster_pb2.BackupContents:
     stored = counts(view)
-    mode = int.from_bytes(view.get(view.tables.meta, meta_keys.META_ACCESS_MODE) or b"") or access_pb2.ACCESS_MODE_OPEN
     return cluster_pb2.BackupContents(
-        jobs=stored.jobs, executions=stored.executions, access_mode=access_pb2.AccessMode.Name(mode)
+        jobs=stored.jobs, executions=stored.executions, access_mode=access_pb2.AccessMode.Name(access_mode(view))
     )
 
 

@@ -75,7 +75,7 @@ def test_an_interrupted_restore_blocks_the_node_until_it_is_repeated(tmp_path: P
     right, data = backup_of(StateRow(applied_index=1), tmp_path, "right"), tmp_path / "data"
     (data / RESTORING).mkdir(parents=True)
     command = ["--id", "1", "--cluster-id", "new", "--data", str(data)]
-    result = CliRunner().invoke(main, ["node", *command, "--listen", "127.0.0.1:7101"])
+    result = CliRunner().invoke(main, ["node", *command, "--listen", "127.0.0.1:7101", "--insecure"])
     assert result.exit_code == 1
     assert "repeat raftsched restore" in result.stderr
     restored = CliRunner().invoke(main, ["restore", *command, str(right)])

@@ -33,7 +33,7 @@ def test_a_full_disk_is_reported_in_one_line_and_not_as_corruption(
     monkeypatch.setattr(Node, "run", stop)
     monkeypatch.setattr(node_command, "configure_logging", lambda *_, **__: None)
     monkeypatch.setattr(sys, "setswitchinterval", lambda _interval_s: None)
-    command = ["node", "--id", "1", "--data", str(tmp_path), "--listen", "127.0.0.1:7101"]
+    command = ["node", "--id", "1", "--data", str(tmp_path), "--listen", "127.0.0.1:7101", "--insecure"]
     result = CliRunner().invoke(main, command)
     assert (result.exit_code, type(result.exception)) == (1, SystemExit)
     assert ("raftsched repair" in result.stderr) == is_corruption

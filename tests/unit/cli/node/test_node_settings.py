@@ -43,7 +43,7 @@ def started(monkeypatch: pytest.MonkeyPatch) -> list[NodeConfig]:
 
 
 def run(*arguments: str, environment: dict[str, str] | None = None) -> Result:
-    return CliRunner().invoke(main, ["node", *arguments], env=environment)
+    return CliRunner().invoke(main, ["node", "--insecure", *arguments], env=environment)
 
 
 def written(directory: Path, text: str) -> Path:

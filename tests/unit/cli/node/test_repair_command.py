@@ -25,7 +25,8 @@ def test_no_repair_is_advised_for_another_releases_files(data_dir: Path, monkeyp
     monkeypatch.setattr(levels, "HIGHEST", 0)
     monkeypatch.setattr(node_command, "_run", lambda config: Store(config.data_dir / "state"))
     monkeypatch.setattr(node_command, "configure_logging", lambda *_, **__: None)
-    for command in (("repair",), ("node", "--id", "1", "--listen", "127.0.0.1:7101")):
+    node = ("node", "--id", "1", "--listen", "127.0.0.1:7101")
+    for command in (("repair",), node, (*node, "--insecure")):
         result = CliRunner().invoke(main, [*command, "--data", str(data_dir)])
         assert result.exit_code == 1
         assert "run a release that reads these files" in result.stderr

@@ -5,6 +5,9 @@ from collections.abc import Mapping
 from configparser import ConfigParser
 from pathlib import Path
 
+from raftsched.cli.setup.addresses import parse_nodes
+from raftsched.cli.setup.directory import ClusterDirectory, Plan
+
 UNITS = Path(__file__).parents[4] / "cluster" / "systemd"
 
 
@@ -25,8 +28,9 @@ def test_a_worker_outlives_a_handler_process_that_runs_out_of_memory() -> None:
     assert service("raftsched-worker@.service").get("OOMPolicy") == "continue"
 
 
-def test_an_execution_is_followed_through_the_logs_of_nodes_and_workers_alike() -> None:
+def test_an_execution_is_followed_through_the_logs_of_nodes_and_workers_alike(tmp_path: Path) -> None:
     # The search command in the manual reads JSON lines, and ignores all others.
     assert "--log-format json" in service("raftsched-worker@.service")["ExecStart"]
-    for config in (UNITS.parent / "three-nodes").glob("*.toml"):
-        assert tomllib.loads(config.read_text())["log_format"] == "json"
+    files = ClusterDirectory(tmp_path)
+    files.create(Plan(parse_nodes(["10.0.0.1"]), "default", ["default"]))
+    assert tomllib.loads(files.settings_file(1).read_text())["log_format"] == "json"

@@ -21,7 +21,7 @@ def started(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[NodeConfig]
 
 
 def run(*arguments: str, **variables: str) -> Result:
-    variables = {"NODE_ID": "1", "DATA_DIR": "data", "LISTEN": "127.0.0.1:7100", **variables}
+    variables = {"NODE_ID": "1", "DATA_DIR": "data", "LISTEN": "127.0.0.1:7100", "INSECURE": "true", **variables}
     return CliRunner().invoke(main, ["node", *arguments], env={f"RAFTSCHED_{k}": v for k, v in variables.items()})
 
 
@@ -72,6 +72,7 @@ def test_an_invalid_tuning_variable_stops_the_node(name: str, started: list[Node
     [
         "TLS_REQUIRE_CLIENT_CERTIFICATE",
         "AUTH_ENFORCE",
+        "INSECURE",
         "CLUSTER_SECRET_FILE",
         "RETENTION_MAX_AGE",
         "ALERTS_PROXY",
