@@ -63,7 +63,7 @@ async def import_stock(context: Context) -> dict[str, int]:
     raise ValueError("bad row")
 
 
-@app.handler("orders.fulfil")
+@app.handler("orders.fulfil", strict=False)
 async def fulfil(context: Context) -> None:
     """Has a child that succeeds, one that fails, and one that waits for a signal."""
     broken = JobSpec("warehouse.step", payload={"missing": "weight"}, retry=RetryPolicy(max_attempts=1))

@@ -9,6 +9,7 @@ from django.db import OperationalError, connection, connections
 from django.db.utils import load_backend
 from django.test import TransactionTestCase
 
+from raftsched import RetryPolicy
 from raftsched.django import app
 from raftsched.django import connections as middleware
 from tests.shop.roles import ClusterWithRoles
@@ -17,7 +18,7 @@ from tests.shop.tasks import add
 mails = []
 
 
-@app.task
+@app.task(retry=RetryPolicy(max_attempts=3))
 def mail_and_query() -> None:
     mails.append("sent")
     connections["archive"].cursor().execute("SELECT 1")

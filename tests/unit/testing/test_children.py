@@ -32,7 +32,7 @@ from tests.unit.pages import ROOT, code_blocks
 
 # No worker serves this queue, so the job never ends.
 ENDLESS = JobSpec("endless", queue="nobody")
-Start = Callable[[Callable[[Context], Any]], int]
+Start = Callable[..., int]
 
 
 @pytest.fixture
@@ -45,8 +45,8 @@ def start(app: Worker, cluster: LocalCluster) -> Start:
             raise PermanentError("zero has no inverse")
         return 1 / context.json()
 
-    def start(parent: Callable[[Context], Any]) -> int:
-        app.handler("parent")(parent)
+    def start(parent: Callable[[Context], Any], **options: bool) -> int:
+        app.handler("parent", **options)(parent)
         cluster.add_worker(app)
         cluster.raise_errors = False
         job = cluster.client.create("parent")
@@ -125,9 +125,9 @@ def test_results_are_typed_and_ordered_and_only_the_first_complete_list_counts(
 def test_a_parent_reads_the_first_failure_and_cancels_the_rest(cluster: LocalCluster, start: Start) -> None:
     async def parent(ctx: Context) -> object:
         parts = await ctx.aspawn([*inverses(2, 0), ENDLESS])
-        await ctx.await_(fail_fast=True)
+        await ctx.await_(fail_fast=True, allow_failures=True)
         await parts.acancel()
-        await ctx.await_()
+        await ctx.await_(allow_failures=True)
         failed = [(one.position, one.state, "no inverse" in one.error) async for one in await parts.afailed()]
         return failed, [result async for result in parts.aresults(skip_failed=True)]
 
@@ -182,7 +182,7 @@ def outlasts_its_children(ctx: Context) -> None:
 def test_every_run_reaches_the_same_wait_with_the_same_deadline(
     cluster: LocalCluster, start: Start, parent: Callable[[Context], None]
 ) -> None:
-    job = start(parent)
+    job = start(parent, strict=False)
     cluster.advance(59)
     assert cluster.client.get(job).state == JobState.ACTIVE
     cluster.advance(1)
