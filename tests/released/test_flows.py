@@ -1,4 +1,4 @@
-"""Flows that began under 0.4.0 continue after an upgrade, and workers of two releases can take turns with one."""
+"""Flows of earlier releases continue after an upgrade, and workers of two releases can take turns with one."""
 
 import asyncio
 import re
@@ -60,6 +60,29 @@ async def test_parents_that_wait_during_the_upgrade_continue(cluster: MixedClust
             assert (await timed.notes(), timed.asked) == (["a", "go", "b"], ["a", "b"])
         assert (await parent.journal())[:4] == ["a DONE", "WAIT TIMED_OUT handled", "remind DONE", "first DONE"]
         assert [(await flow.execution()).journal.warning for flow in (parent, timed, dead)] == [""] * 3
+
+
+async def test_a_flow_that_was_not_strict_continues_under_the_strict_default(cluster: MixedCluster, old: str) -> None:
+    cluster.start_all(old)
+    cluster.wait_level(PREVIOUS.level)
+    with_default = (PROGRAMS / "flows.py").read_text().replace(", strict=False", "")
+    async with Client([node := cluster.addresses[1]], timeout_s=DEADLINE_S) as client:
+        world = World(client, node)
+        child, undone = world.define(step("child")), block("try", step("charge"), otherwise=[step("undo")])
+        stages = [step("a"), TIMEOUT, undone, spawn("", child.name), wait(), RESULTS, wait("go"), step("b")]
+        async with world.worker(interpreter(old)) as worker:
+            flow = await world.start("plain", *stages, charge=["declined"])
+            changed = await world.start("plain", step("a"), wait("go"), step("b"))
+            await asyncio.gather(flow.waits_for("go"), changed.waits_for("go"))
+            await drain(worker)
+        await asyncio.to_thread(cluster.replace, 1, NEW)
+        await asyncio.to_thread(cluster.wait_level, levels.HIGHEST)
+
+        await asyncio.gather(flow.wake("go"), changed.wake("go", [step("other"), wait("go"), step("b")]))
+        async with world.worker([NEW, "-c", with_default]):
+            assert await flow.notes() == ["a", "timeout", "remind", "declined", "undo", "child", "go", "b"]
+            assert (flow.asked, child.asked) == (["a", "remind", "charge", "undo", "b"], ["child"])
+            assert ((await changed.dead_letter()).error_class, changed.asked) == ("raftsched.JournalMismatch", ["a"])
 
 
 async def test_an_execution_alternates_between_the_workers_of_two_releases(cluster: MixedCluster, old: str) -> None:
