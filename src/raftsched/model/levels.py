@@ -36,6 +36,7 @@ FIRST = 1
 
 LIVING_CIRCUITS = 9  # A parent that fails after its worker has left counts against no worker.
 REQUEST_IDS_FROM_DUE_TIME = 9  # The age of a request id that a caller has chosen counts from its one-offs' due time.
+LONG_RETRIES = 9  # A job that is saved gets the long retry policy by default, and the limits of its worker's task.
 REPLAYS_ON_SUCCESSORS = 9  # The dead letter of a job that a deployment has replaced is replayed on its successor.
 COUNTED_ITEMS = 9  # A bulk action stores which items its preview has counted, and changes no others.
 KEYS_OF_TENANTS = 9  # No send or replay changes another tenant's unfinished job that has its job key.

@@ -344,7 +344,7 @@ class CallError(_message.Message):
     def __init__(self, reason: _Optional[str] = ..., message: _Optional[str] = ..., field: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class Profile(_message.Message):
-    __slots__ = ("namespace", "handler", "queue", "content_type", "tenant", "priority", "max_attempts", "initial_backoff_ms", "max_backoff_ms", "multiplier", "backoff_jitter", "run_timeout_ms", "jitter_ms", "overlap", "catch_up", "overlap_limit", "catch_up_window_ms", "catch_up_limit", "catch_up_interval_ms", "max_runs", "start_deadline_ms", "backoff", "max_elapsed_ms", "non_retryable_errors", "retention_age_ms", "retention_executions", "concurrency_key", "concurrency_limit", "pause_after_failures", "dependency_rule", "jitter_around", "concurrency_rate", "has_key", "at_most_once", "at_most_once_grace_ms", "fifo", "counts_runs")
+    __slots__ = ("namespace", "handler", "queue", "content_type", "tenant", "priority", "max_attempts", "initial_backoff_ms", "max_backoff_ms", "multiplier", "backoff_jitter", "run_timeout_ms", "jitter_ms", "overlap", "catch_up", "overlap_limit", "catch_up_window_ms", "catch_up_limit", "catch_up_interval_ms", "max_runs", "start_deadline_ms", "backoff", "max_elapsed_ms", "non_retryable_errors", "retention_age_ms", "retention_executions", "concurrency_key", "concurrency_limit", "pause_after_failures", "dependency_rule", "jitter_around", "concurrency_rate", "has_key", "at_most_once", "at_most_once_grace_ms", "fifo", "counts_runs", "takes_task_limits", "has_default_attempts")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     HANDLER_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
@@ -382,6 +382,8 @@ class Profile(_message.Message):
     AT_MOST_ONCE_GRACE_MS_FIELD_NUMBER: _ClassVar[int]
     FIFO_FIELD_NUMBER: _ClassVar[int]
     COUNTS_RUNS_FIELD_NUMBER: _ClassVar[int]
+    TAKES_TASK_LIMITS_FIELD_NUMBER: _ClassVar[int]
+    HAS_DEFAULT_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     handler: str
     queue: str
@@ -419,7 +421,9 @@ class Profile(_message.Message):
     at_most_once_grace_ms: int
     fifo: bool
     counts_runs: bool
-    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., content_type: _Optional[str] = ..., tenant: _Optional[str] = ..., priority: _Optional[int] = ..., max_attempts: _Optional[int] = ..., initial_backoff_ms: _Optional[int] = ..., max_backoff_ms: _Optional[int] = ..., multiplier: _Optional[float] = ..., backoff_jitter: _Optional[float] = ..., run_timeout_ms: _Optional[int] = ..., jitter_ms: _Optional[int] = ..., overlap: _Optional[int] = ..., catch_up: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window_ms: _Optional[int] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval_ms: _Optional[int] = ..., max_runs: _Optional[int] = ..., start_deadline_ms: _Optional[int] = ..., backoff: _Optional[int] = ..., max_elapsed_ms: _Optional[int] = ..., non_retryable_errors: _Optional[_Iterable[str]] = ..., retention_age_ms: _Optional[int] = ..., retention_executions: _Optional[int] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., dependency_rule: _Optional[int] = ..., jitter_around: bool = ..., concurrency_rate: _Optional[int] = ..., has_key: bool = ..., at_most_once: bool = ..., at_most_once_grace_ms: _Optional[int] = ..., fifo: bool = ..., counts_runs: bool = ...) -> None: ...
+    takes_task_limits: bool
+    has_default_attempts: bool
+    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., content_type: _Optional[str] = ..., tenant: _Optional[str] = ..., priority: _Optional[int] = ..., max_attempts: _Optional[int] = ..., initial_backoff_ms: _Optional[int] = ..., max_backoff_ms: _Optional[int] = ..., multiplier: _Optional[float] = ..., backoff_jitter: _Optional[float] = ..., run_timeout_ms: _Optional[int] = ..., jitter_ms: _Optional[int] = ..., overlap: _Optional[int] = ..., catch_up: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window_ms: _Optional[int] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval_ms: _Optional[int] = ..., max_runs: _Optional[int] = ..., start_deadline_ms: _Optional[int] = ..., backoff: _Optional[int] = ..., max_elapsed_ms: _Optional[int] = ..., non_retryable_errors: _Optional[_Iterable[str]] = ..., retention_age_ms: _Optional[int] = ..., retention_executions: _Optional[int] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., dependency_rule: _Optional[int] = ..., jitter_around: bool = ..., concurrency_rate: _Optional[int] = ..., has_key: bool = ..., at_most_once: bool = ..., at_most_once_grace_ms: _Optional[int] = ..., fifo: bool = ..., counts_runs: bool = ..., takes_task_limits: bool = ..., has_default_attempts: bool = ...) -> None: ...
 
 class Schedule(_message.Message):
     __slots__ = ("expression", "time_zone", "every_ms", "more_expressions", "exclude", "gap", "fold", "start_ms", "end_ms", "calendars")
