@@ -97,7 +97,7 @@ const (
 	ExplainReason_EXPLAIN_REASON_JITTER ExplainReason = 41
 	// The job is due, and the cluster has not fired it yet.
 	ExplainReason_EXPLAIN_REASON_FIRE_BACKLOG ExplainReason = 42
-	// Missed occurrences run one catch_up_interval apart, or a backfill has not reached that time yet.
+	// Missed occurrences run in turn or one catch_up_interval apart, or a backfill has not reached that time yet.
 	ExplainReason_EXPLAIN_REASON_CATCHING_UP ExplainReason = 43
 	// The leader has not computed the next tick yet.
 	ExplainReason_EXPLAIN_REASON_AWAITING_TICKS ExplainReason = 44

@@ -547,8 +547,8 @@ const (
 	CatchUpPolicy_CATCH_UP_POLICY_UNSPECIFIED CatchUpPolicy = 0
 	// The latest missed occurrence runs. The others are recorded as one skipped range.
 	CatchUpPolicy_CATCH_UP_POLICY_LATEST CatchUpPolicy = 1
-	// Each missed occurrence runs, up to catch_up_limit. They fire faster than they finish, so OVERLAP_POLICY_SKIP
-	// would skip all but the first. Combine this policy with ALLOW, QUEUE or catch_up_interval.
+	// Each missed occurrence runs, up to catch_up_limit. It waits while the overlap policy would skip it, or would cancel
+	// a run for it.
 	CatchUpPolicy_CATCH_UP_POLICY_ALL CatchUpPolicy = 2
 	// Missed occurrences do not run. As an exception, the latest one runs if it is at most catch_up_window late (a minute
 	// when unset) and was not missed during a pause.
@@ -4981,9 +4981,10 @@ type ScheduleChange struct {
 	Age *durationpb.Duration `protobuf:"bytes,9,opt,name=age,proto3" json:"age,omitempty"`
 	// For `remove_all`: ScheduleResult.next_page_token.
 	PageToken string `protobuf:"bytes,10,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// For a `save` with `run_at`: the execution whose handler makes this save, or 0 if no handler does. A run that saves
-	// its schedule's next date keeps its own retries. When unset, a run counts as the author of any save that was made
-	// during one of its attempts.
+	// The execution whose handler makes this change, or 0 if no handler does. A run that saves its schedule's next date
+	// keeps its own retries. A run's save is ignored if somebody else has removed its schedule. When unset, a run counts
+	// as the author of any `save` with `run_at` that was made during one of its attempts, and such a save is refused if
+	// the run's schedule was removed.
 	SavedByExecutionId *uint64 `protobuf:"varint,11,opt,name=saved_by_execution_id,json=savedByExecutionId,proto3,oneof" json:"saved_by_execution_id,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache

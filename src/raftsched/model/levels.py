@@ -41,6 +41,10 @@ REPLAYS_ON_SUCCESSORS = 9  # The dead letter of a job that a deployment has repl
 COUNTED_ITEMS = 9  # A bulk action stores which items its preview has counted, and changes no others.
 KEYS_OF_TENANTS = 9  # No send or replay changes another tenant's unfinished job that has its job key.
 DELETED_DESCENDANTS = 9  # The deletion of a job also deletes its descendants.
+FINAL_REMOVALS = 9  # A run cannot save its named schedule again after somebody else has removed it.
+UNDONE_POSTPONEMENTS = 9  # A named schedule that gets a date back which its unfinished run covers keeps that run.
+MISSED_TICKS_IN_TURN = 9  # Under the catch-up policy ALL, a missed tick waits for the job's unfinished runs.
+LOCAL_INTERVAL_STARTS = 9  # An interval with a time zone stores the UTC offset of its start.
 
 
 def require(needed: int, current: int, *, field: str) -> None:

@@ -50,7 +50,7 @@ COMMENTS = {
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_NOT_DUE': 'The job is not due yet.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_JITTER': "The scheduled time has come, but the job's jitter delays it.",
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_FIRE_BACKLOG': 'The job is due, and the cluster has not fired it yet.',
-    'raftsched.v1.ExplainReason.EXPLAIN_REASON_CATCHING_UP': 'Missed occurrences run one catch_up_interval apart, or a backfill has not reached that time yet.',
+    'raftsched.v1.ExplainReason.EXPLAIN_REASON_CATCHING_UP': 'Missed occurrences run in turn or one catch_up_interval apart, or a backfill has not reached that time yet.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_AWAITING_TICKS': 'The leader has not computed the next tick yet.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_JOB_PAUSED': 'The job is paused, or was paused at that time.',
     'raftsched.v1.ExplainReason.EXPLAIN_REASON_COMPLETED': 'The schedule has ended, or the job has run max_runs times.',

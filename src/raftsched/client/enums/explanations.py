@@ -44,7 +44,8 @@ class ExplainReason(StrEnum):
     * NOT_DUE: The job is not due yet.
     * JITTER: The scheduled time has come, but the job's jitter delays it.
     * FIRE_BACKLOG: The job is due, and the cluster has not fired it yet.
-    * CATCHING_UP: Missed occurrences run one catch_up_interval apart, or a backfill has not reached that time yet.
+    * CATCHING_UP: Missed occurrences run in turn or one catch_up_interval apart, or a backfill has not reached that
+      time yet.
     * AWAITING_TICKS: The leader has not computed the next tick yet.
     * JOB_PAUSED: The job is paused, or was paused at that time.
     * COMPLETED: The schedule has ended, or the job has run max_runs times.

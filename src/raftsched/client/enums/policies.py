@@ -96,8 +96,8 @@ class CatchUpPolicy(StrEnum):
 
     * UNSPECIFIED: Means LATEST.
     * LATEST: The latest missed occurrence runs. The others are recorded as one skipped range.
-    * ALL: Each missed occurrence runs, up to catch_up_limit. They fire faster than they finish, so OVERLAP_POLICY_SKIP
-      would skip all but the first. Combine this policy with ALLOW, QUEUE or catch_up_interval.
+    * ALL: Each missed occurrence runs, up to catch_up_limit. It waits while the overlap policy would skip it, or would
+      cancel a run for it.
     * NONE: Missed occurrences do not run. As an exception, the latest one runs if it is at most catch_up_window late (a
       minute when unset) and was not missed during a pause.
     """

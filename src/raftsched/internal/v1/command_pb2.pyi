@@ -426,7 +426,7 @@ class Profile(_message.Message):
     def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., content_type: _Optional[str] = ..., tenant: _Optional[str] = ..., priority: _Optional[int] = ..., max_attempts: _Optional[int] = ..., initial_backoff_ms: _Optional[int] = ..., max_backoff_ms: _Optional[int] = ..., multiplier: _Optional[float] = ..., backoff_jitter: _Optional[float] = ..., run_timeout_ms: _Optional[int] = ..., jitter_ms: _Optional[int] = ..., overlap: _Optional[int] = ..., catch_up: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window_ms: _Optional[int] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval_ms: _Optional[int] = ..., max_runs: _Optional[int] = ..., start_deadline_ms: _Optional[int] = ..., backoff: _Optional[int] = ..., max_elapsed_ms: _Optional[int] = ..., non_retryable_errors: _Optional[_Iterable[str]] = ..., retention_age_ms: _Optional[int] = ..., retention_executions: _Optional[int] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., dependency_rule: _Optional[int] = ..., jitter_around: bool = ..., concurrency_rate: _Optional[int] = ..., has_key: bool = ..., at_most_once: bool = ..., at_most_once_grace_ms: _Optional[int] = ..., fifo: bool = ..., counts_runs: bool = ..., takes_task_limits: bool = ..., has_default_attempts: bool = ...) -> None: ...
 
 class Schedule(_message.Message):
-    __slots__ = ("expression", "time_zone", "every_ms", "more_expressions", "exclude", "gap", "fold", "start_ms", "end_ms", "calendars")
+    __slots__ = ("expression", "time_zone", "every_ms", "more_expressions", "exclude", "gap", "fold", "start_ms", "end_ms", "calendars", "start_offset_s")
     EXPRESSION_FIELD_NUMBER: _ClassVar[int]
     TIME_ZONE_FIELD_NUMBER: _ClassVar[int]
     EVERY_MS_FIELD_NUMBER: _ClassVar[int]
@@ -437,6 +437,7 @@ class Schedule(_message.Message):
     START_MS_FIELD_NUMBER: _ClassVar[int]
     END_MS_FIELD_NUMBER: _ClassVar[int]
     CALENDARS_FIELD_NUMBER: _ClassVar[int]
+    START_OFFSET_S_FIELD_NUMBER: _ClassVar[int]
     expression: str
     time_zone: str
     every_ms: int
@@ -447,7 +448,8 @@ class Schedule(_message.Message):
     start_ms: int
     end_ms: int
     calendars: _containers.RepeatedCompositeFieldContainer[ScheduleCalendar]
-    def __init__(self, expression: _Optional[str] = ..., time_zone: _Optional[str] = ..., every_ms: _Optional[int] = ..., more_expressions: _Optional[_Iterable[str]] = ..., exclude: _Optional[_Iterable[str]] = ..., gap: _Optional[int] = ..., fold: _Optional[int] = ..., start_ms: _Optional[int] = ..., end_ms: _Optional[int] = ..., calendars: _Optional[_Iterable[_Union[ScheduleCalendar, _Mapping]]] = ...) -> None: ...
+    start_offset_s: int
+    def __init__(self, expression: _Optional[str] = ..., time_zone: _Optional[str] = ..., every_ms: _Optional[int] = ..., more_expressions: _Optional[_Iterable[str]] = ..., exclude: _Optional[_Iterable[str]] = ..., gap: _Optional[int] = ..., fold: _Optional[int] = ..., start_ms: _Optional[int] = ..., end_ms: _Optional[int] = ..., calendars: _Optional[_Iterable[_Union[ScheduleCalendar, _Mapping]]] = ..., start_offset_s: _Optional[int] = ...) -> None: ...
 
 class ScheduleCalendar(_message.Message):
     __slots__ = ("namespace", "calendar", "rule")
@@ -835,12 +837,14 @@ class ExtendTicks(_message.Message):
     def __init__(self, schedule: _Optional[int] = ..., after_ms: _Optional[int] = ..., ticks_ms: _Optional[_Iterable[int]] = ..., final: bool = ..., rules: _Optional[_Union[TickRules, _Mapping]] = ..., omitted: _Optional[int] = ..., before_omitted_ms: _Optional[int] = ..., definition: _Optional[_Union[Schedule, _Mapping]] = ...) -> None: ...
 
 class TickRules(_message.Message):
-    __slots__ = ("time_zone_database", "calendars_version")
+    __slots__ = ("time_zone_database", "calendars_version", "start_offset_s")
     TIME_ZONE_DATABASE_FIELD_NUMBER: _ClassVar[int]
     CALENDARS_VERSION_FIELD_NUMBER: _ClassVar[int]
+    START_OFFSET_S_FIELD_NUMBER: _ClassVar[int]
     time_zone_database: str
     calendars_version: int
-    def __init__(self, time_zone_database: _Optional[str] = ..., calendars_version: _Optional[int] = ...) -> None: ...
+    start_offset_s: int
+    def __init__(self, time_zone_database: _Optional[str] = ..., calendars_version: _Optional[int] = ..., start_offset_s: _Optional[int] = ...) -> None: ...
 
 class ReplaceTicks(_message.Message):
     __slots__ = ("schedule", "replaced", "after_ms", "ticks_ms", "final", "rules", "definition")
