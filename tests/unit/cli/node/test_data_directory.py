@@ -1,6 +1,8 @@
-"""A data directory is locked by one process, and belongs to one node."""
+"""A data directory is private, is locked by one process, and belongs to one node."""
 
 import multiprocessing
+import os
+import stat
 from multiprocessing.synchronize import Event
 from pathlib import Path
 
@@ -16,6 +18,70 @@ def test_a_directory_is_made_for_its_owner_only(tmp_path: Path) -> None:
     with claimed(tmp_path / "new" / "data", 1, "c"):
         pass
     assert (tmp_path / "new" / "data").stat().st_mode & 0o777 == 0o700
+
+
+def modes(*paths: Path) -> list[int]:
+    return [stat.S_IMODE(path.stat().st_mode) for path in paths]
+
+
+def used_directory(directory: Path, mode: int) -> Path:
+    """Gives the directory and its state this mode, as a umask or a Kubernetes volume's fsGroup would."""
+    identity.write(directory, identity.Identity("c", 1))
+    (directory / "state").mkdir()
+    for one in (directory, directory / "state"):
+        one.chmod(mode)
+    return directory / "state"
+
+
+def give_away(monkeypatch: pytest.MonkeyPatch, *foreign: Path) -> None:
+    """Refuses to change these paths' modes, as for another owner. A real one would need root."""
+    chmod = Path.chmod
+
+    def refusing(path: Path, mode: int) -> None:
+        if path in foreign:
+            raise PermissionError
+        chmod(path, mode)
+
+    monkeypatch.setattr(Path, "chmod", refusing)
+
+
+@pytest.mark.parametrize(("mode", "private"), [(0o755, 0o700), (0o777, 0o700), (0o2770, 0o2700)])
+def test_a_directory_that_somebody_else_has_made_becomes_private(tmp_path: Path, mode: int, private: int) -> None:
+    state = used_directory(tmp_path, mode)
+    (tmp_path / "lost+found").mkdir()
+    with claimed(tmp_path, 1, "c"):
+        assert modes(tmp_path, state) == [private, private]
+
+
+def test_the_data_is_private_in_a_directory_of_another_owner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    state = used_directory(tmp_path, 0o777)
+    give_away(monkeypatch, tmp_path)
+    umask = os.umask(0o022)
+    with claimed(tmp_path, 1, "c"):
+        (tmp_path / "log").mkdir()
+    assert os.umask(umask) == 0o022
+    assert modes(tmp_path, state, tmp_path / "log") == [0o777, 0o700, 0o700]
+
+
+@pytest.mark.parametrize(("mode", "neighbours"), [(0o1777, []), (0o755, ["www"])])
+def test_a_shared_directory_stays_usable_for_others(tmp_path: Path, mode: int, neighbours: list[str]) -> None:
+    state, others = used_directory(tmp_path, 0o755), [tmp_path / name for name in neighbours]
+    for one in (tmp_path, *others):
+        one.mkdir(exist_ok=True)
+        one.chmod(mode)
+    with claimed(tmp_path, 1, "c"):
+        assert (set(modes(tmp_path, *others)), modes(state)) == ({mode}, [0o700])
+
+
+def test_data_that_stays_readable_by_all_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    state = used_directory(tmp_path, 0o777)
+    give_away(monkeypatch, tmp_path, state)
+    with pytest.raises(Failure, match="every user of this machine can read") as refusal, claimed(tmp_path, 1, "c"):
+        pass
+    assert "chown" in refusal.value.advice
+    os.chmod(state, 0o2770)
+    with claimed(tmp_path, 1, "c"):
+        pass
 
 
 def test_the_same_node_can_reopen_its_directory(tmp_path: Path) -> None:
