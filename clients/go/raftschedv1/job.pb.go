@@ -983,12 +983,11 @@ type Job struct {
 	LastRun *Run `protobuf:"bytes,45,opt,name=last_run,json=lastRun,proto3" json:"last_run,omitempty"`
 	// The latest executions and skips, newest first. ListJobsRequest.recent_runs sets their number. Ignored in requests.
 	RecentRuns []*Run `protobuf:"bytes,46,rep,name=recent_runs,json=recentRuns,proto3" json:"recent_runs,omitempty"`
-	// The newest execution that has failed an attempt or was cancelled, unless the job has succeeded since. It stays set
-	// while later runs wait, run or are skipped. If runs overlap, a success clears only the failures that came before its
-	// end. The success of a replay or a backfill clears only a run of the same or an earlier scheduled time, and its
-	// failure does not count if a run of a later scheduled time has succeeded. If the search stops early, as it
-	// may after a backfill of over 1,000 runs, this has no outcome and only the id of the newest execution. Set only by
-	// ListJobs with `recent_runs`; ignored in requests.
+	// The latest run that has failed an attempt or was cancelled, unless the job has succeeded since. It stays set while
+	// later runs wait, run or are skipped. If runs overlap, a success clears only the failures that came before its end.
+	// The success of a replay or a backfill clears only a run of the same or an earlier scheduled time, and its failure
+	// does not count if a run of a later scheduled time has succeeded. Once retention has removed the execution, this has
+	// only its id, outcome and scheduled time. Set only by ListJobs with `recent_runs`; ignored in requests.
 	UnsuccessfulRun *Run `protobuf:"bytes,69,opt,name=unsuccessful_run,json=unsuccessfulRun,proto3" json:"unsuccessful_run,omitempty"`
 	// Whether the jitter only delays an occurrence, or may also move it earlier. AROUND needs a jitter.
 	JitterMode JitterMode `protobuf:"varint,39,opt,name=jitter_mode,json=jitterMode,proto3,enum=raftsched.v1.JitterMode" json:"jitter_mode,omitempty"`
@@ -2187,7 +2186,10 @@ type Run struct {
 	SkipReason string `protobuf:"bytes,8,opt,name=skip_reason,json=skipReason,proto3" json:"skip_reason,omitempty"`
 	SkipCount  uint64 `protobuf:"varint,9,opt,name=skip_count,json=skipCount,proto3" json:"skip_count,omitempty"`
 	// "children", "signal" or "sleep" while the execution is SNOOZED in a wait; see Execution.waiting.
-	WaitsFor      string `protobuf:"bytes,10,opt,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
+	WaitsFor string `protobuf:"bytes,10,opt,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
+	// The run is a dead letter or was cancelled, but the job has recovered from it. The success may have been removed.
+	// Set only by ListJobs with `recent_runs`.
+	HasRecovered  bool `protobuf:"varint,11,opt,name=has_recovered,json=hasRecovered,proto3" json:"has_recovered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2290,6 +2292,13 @@ func (x *Run) GetWaitsFor() string {
 		return x.WaitsFor
 	}
 	return ""
+}
+
+func (x *Run) GetHasRecovered() bool {
+	if x != nil {
+		return x.HasRecovered
+	}
+	return false
 }
 
 type CreateJobRequest struct {
@@ -5990,7 +5999,7 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x14non_retryable_errors\x18\b \x03(\tR\x12nonRetryableErrors\"f\n" +
 	"\tRetention\x122\n" +
 	"\amax_age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x12%\n" +
-	"\x0emax_executions\x18\x02 \x01(\rR\rmaxExecutions\"\x9c\x03\n" +
+	"\x0emax_executions\x18\x02 \x01(\rR\rmaxExecutions\"\xc1\x03\n" +
 	"\x03Run\x12?\n" +
 	"\rscheduled_for\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\fscheduledFor\x122\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2\x18.raftsched.v1.RunOutcomeR\aoutcome\x12!\n" +
@@ -6005,7 +6014,8 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"skip_count\x18\t \x01(\x04R\tskipCount\x12\x1b\n" +
 	"\twaits_for\x18\n" +
-	" \x01(\tR\bwaitsFor\"j\n" +
+	" \x01(\tR\bwaitsFor\x12#\n" +
+	"\rhas_recovered\x18\v \x01(\bR\fhasRecovered\"j\n" +
 	"\x10CreateJobRequest\x12#\n" +
 	"\x03job\x18\x01 \x01(\v2\x11.raftsched.v1.JobR\x03job\x12\"\n" +
 	"\n" +

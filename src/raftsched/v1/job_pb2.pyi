@@ -436,7 +436,7 @@ class Retention(_message.Message):
     def __init__(self, max_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_executions: _Optional[int] = ...) -> None: ...
 
 class Run(_message.Message):
-    __slots__ = ("scheduled_for", "outcome", "execution_id", "attempt", "start_time", "end_time", "error", "skip_reason", "skip_count", "waits_for")
+    __slots__ = ("scheduled_for", "outcome", "execution_id", "attempt", "start_time", "end_time", "error", "skip_reason", "skip_count", "waits_for", "has_recovered")
     SCHEDULED_FOR_FIELD_NUMBER: _ClassVar[int]
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
@@ -447,6 +447,7 @@ class Run(_message.Message):
     SKIP_REASON_FIELD_NUMBER: _ClassVar[int]
     SKIP_COUNT_FIELD_NUMBER: _ClassVar[int]
     WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
+    HAS_RECOVERED_FIELD_NUMBER: _ClassVar[int]
     scheduled_for: _timestamp_pb2.Timestamp
     outcome: RunOutcome
     execution_id: int
@@ -457,7 +458,8 @@ class Run(_message.Message):
     skip_reason: str
     skip_count: int
     waits_for: str
-    def __init__(self, scheduled_for: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., outcome: _Optional[_Union[RunOutcome, str]] = ..., execution_id: _Optional[int] = ..., attempt: _Optional[int] = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., error: _Optional[str] = ..., skip_reason: _Optional[str] = ..., skip_count: _Optional[int] = ..., waits_for: _Optional[str] = ...) -> None: ...
+    has_recovered: bool
+    def __init__(self, scheduled_for: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., outcome: _Optional[_Union[RunOutcome, str]] = ..., execution_id: _Optional[int] = ..., attempt: _Optional[int] = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., error: _Optional[str] = ..., skip_reason: _Optional[str] = ..., skip_count: _Optional[int] = ..., waits_for: _Optional[str] = ..., has_recovered: bool = ...) -> None: ...
 
 class CreateJobRequest(_message.Message):
     __slots__ = ("job", "request_id")
