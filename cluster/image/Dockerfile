@@ -10,7 +10,8 @@ RUN python -m venv /opt/raftsched && /opt/raftsched/bin/pip install --no-cache-d
 FROM python:3.11-slim-bookworm
 # The mount points are created here, because a new Docker volume inherits the owner of its mount point.
 RUN useradd --uid 10001 --user-group --no-create-home --home-dir /nonexistent raftsched \
-    && install -d -o raftsched -g raftsched -m 0700 /var/lib/raftsched /etc/raftsched/node /etc/raftsched/worker
+    && install -d -o raftsched -g raftsched -m 0700 /var/lib/raftsched \
+        /etc/raftsched/client /etc/raftsched/node /etc/raftsched/worker
 COPY --from=build /opt/raftsched /opt/raftsched
 # [::] accepts both IPv4 and IPv6, and only IPv4 on a kernel without IPv6.
 ENV PATH=/opt/raftsched/bin:$PATH \

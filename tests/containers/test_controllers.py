@@ -116,7 +116,7 @@ def test_a_released_chart_upgrades_in_place_and_registers_its_schedules(site: Si
     rotated = site.secret()
     assert "has another viewer.token" in site.refusal("rollback", "jobs", 3)
     site.helm("uninstall", "jobs")
-    site.helm("install", "jobs", CHART)
+    site.helm("install", "jobs", CHART, "--set=tls.enabled=false")
     assert site.secret() == rotated
 
 

@@ -32,7 +32,7 @@ def test_every_service_runs_the_image_of_this_release() -> None:
 
 def test_a_node_knows_every_variable_that_it_is_given() -> None:
     image = dict(pair.split("=") for pair in instructions("ENV")[0].split())
-    charts = (variables(rendered(values)["StatefulSet"]) for values in ({}, FULL))
+    charts = (variables(rendered(values)["StatefulSet"]) for values in ({}, FULL, {"tls": {"enabled": False}}))
     for given in (compose_services()["node-1"]["environment"], *charts):
         assert list(unknown_variables(image | given, node)) == []
         assert given["RAFTSCHED_AUTH_ENFORCE"] == "true"
@@ -61,7 +61,7 @@ def test_a_worker_gets_its_own_token_and_no_other_secret() -> None:
 
 def test_values_override_the_charts_variables_and_its_secret() -> None:
     env = {"RAFTSCHED_AUTH_ENFORCE": False, "RAFTSCHED_RETENTION_MAX_EXECUTIONS": 5_000_000}
-    objects = rendered({"existingSecret": "mine", "nodes": {"replicas": 5, "env": env}})
+    objects = rendered(FULL | {"existingSecret": "mine", "nodes": {"replicas": 5, "env": env}})
     given = variables(objects["StatefulSet"])
     assert [given[name] for name in env] == ["false", "5000000"]
     assert given["RAFTSCHED_PEERS"].split()[4:] == [

@@ -38,8 +38,8 @@ class Release:
 
     def __init__(self, runtime: Runtime, values: dict[str, Any], secrets: dict[str, dict[str, bytes]]) -> None:
         self.runtime, self.objects, self._secrets = runtime, rendered(values), secrets
-        made = self.objects["Secret"]
-        secrets[made["metadata"]["name"]] = {key: base64.b64decode(text) for key, text in made["data"].items()}
+        for made in (one for one in self.objects.values() if one["kind"] == "Secret"):
+            secrets[made["metadata"]["name"]] = {key: base64.b64decode(text) for key, text in made["data"].items()}
 
     def container(self, kind: str, index: int = 0) -> Container:
         pod, name = self.objects[kind]["spec"]["template"]["spec"], f"{kind}-{index}"
@@ -107,15 +107,15 @@ def wait_for_work(runtime: Runtime) -> None:
     until(lambda: done() > before + 5, "more jobs have run", TIMEOUT_S)
 
 
-@pytest.mark.parametrize("tls", ["", "certificate"])
+@pytest.mark.parametrize("tls", [{}, {"secretName": "own"}, {"enabled": False}], ids=["generated", "own", "none"])
 def test_the_chart_through_start_upgrade_lost_volume_and_new_addresses(
-    runtime: Runtime, tmp_path: Path, tls: str
+    runtime: Runtime, tmp_path: Path, tls: dict[str, Any]
 ) -> None:
     command("certs", "init", "--dir", tmp_path)
     command("certs", "issue", "nodes", *(f"--host=jobs-raftsched-{n}.{DOMAIN}" for n in (1, 2, 3)), "--dir", tmp_path)
     files = {"ca.crt": "authority.pem", "tls.crt": "nodes.pem", "tls.key": "nodes.key"}
-    values = {"tls": {"secretName": tls}, "workers": {"args": ["app:app"], "token": {"role": "worker"}}}
-    release = Release(runtime, values, {tls: {key: (tmp_path / name).read_bytes() for key, name in files.items()}})
+    values = {"tls": tls, "workers": {"args": ["app:app"], "token": {"role": "worker"}}}
+    release = Release(runtime, values, {"own": {key: (tmp_path / name).read_bytes() for key, name in files.items()}})
 
     release.start(3)
     assert (release.passes(3, "livenessProbe"), release.passes(3, "readinessProbe")) == (True, False)
@@ -194,7 +194,9 @@ def test_the_compose_file_runs_a_job_and_is_restored(runtime: Runtime) -> None:
     worker = runtime.start(container("worker"))
     assert "APPLICATION" in output_of(*runtime.inside(container("worker"), "raftsched", "--json", "auth", "whoami"))
     until(lambda: "ticked" in worker.tail(), "the scheduled task runs", TIMEOUT_S)
-    runtime.start(replace(container("worker-token"), name="sender", command=["python", "-c", SENDER]))
+    admin = container("worker-token")
+    trusting = {**admin.variables, "RAFTSCHED_TLS_AUTHORITY": "/etc/raftsched/client/authority.pem"}
+    runtime.start(replace(admin, name="sender", command=["python", "-c", SENDER], variables=trusting))
     wait_for_work(runtime)
 
     # The manual's steps for a backup and a restore.

@@ -16,7 +16,8 @@ import yaml
 from tests.containers.tools import CHART, output_of, released_chart, rendered, tools
 
 SCALING = {"enabled": True, "queues": ["mail"], "target": 5}
-FEATURES = {
+PLAINTEXT = {"tls": {"enabled": False}}
+FEATURES = PLAINTEXT | {
     "existingSecret": "mine",
     "workers": {"args": ["mail:app"], "autoscaling": SCALING},
     "serviceMonitor": {"enabled": True},
@@ -49,9 +50,12 @@ def test_an_unknown_name_is_refused_in_every_section() -> None:
         ({"nodes": {"podLabels": {"app.kubernetes.io/name": "x"}}}, "app.kubernetes.io/name"),
         ({"workers": {"env": {"KEY": {"valueFrom": {}}}}}, "workers/env/KEY"),
         ({"workers": {"args": ["a:b", "--grace=1m"], "graceSeconds": 5}}, "either this value or --grace"),
-        ({"workers": {"autoscaling": SCALING}}, "no workers to scale"),
-        ({"workers": {"args": ["a:b"], "autoscaling": SCALING | {"queues": []}}}, "list the queues"),
-        ({"workers": {"args": ["a:b"], "autoscaling": SCALING | {"minReplicas": 11}}}, "must not exceed"),
+        (PLAINTEXT | {"workers": {"autoscaling": SCALING}}, "no workers to scale"),
+        (PLAINTEXT | {"workers": {"args": ["a:b"], "autoscaling": SCALING | {"queues": []}}}, "list the queues"),
+        (PLAINTEXT | {"workers": {"args": ["a:b"], "autoscaling": SCALING | {"minReplicas": 11}}}, "must not exceed"),
+        ({"workers": {"args": ["a:b"], "autoscaling": SCALING}}, "tls.enabled: KEDA"),
+        ({"existingSecret": "mine"}, "tls.enabled: the cluster's Secret exists already, so choose"),
+        ({"tls": {"enabled": False, "secretName": "mine"}}, "remove one of the two"),
         ({part: {"serviceAccount": {"create": True, "name": "a"}} for part in ("nodes", "workers")}, "already creates"),
         ({"backup": {"enabled": True}}, "backup.existingClaim"),
         ({"image": {"tag": 2027013112000000001}}, "put that number in quotes"),
@@ -66,7 +70,7 @@ def test_values_that_cannot_work_are_refused(values: dict[str, Any], reason: str
 def test_reusing_the_values_of_a_released_chart_gives_todays_defaults(tmp_path: Path, values: dict[str, Any]) -> None:
     chart = shutil.copytree(CHART, tmp_path / "chart")
     shutil.copy(released_chart(tmp_path) / "values.yaml", chart)
-    reused, fresh = rendered(values, chart), rendered(values)
+    reused, fresh = rendered(values, chart, "--is-upgrade"), rendered(values, CHART, "--is-upgrade")
     assert reused.pop("Job")["spec"] == fresh.pop("Job")["spec"]
     assert reused == fresh
 
@@ -78,7 +82,8 @@ def test_released_values_are_obeyed_and_immutable_fields_stay(tmp_path: Path) ->
         "nodes": shared | {"storage": {"size": 500_000, "className": "fast"}},
         "workers": shared | {"args": ["a:b", "--grace=1m"], "token": {"queues": None}},
     }
-    old, new = rendered(values, released_chart(tmp_path)), rendered(values | {"commonLabels": {"team": "shop"}})
+    old = rendered(values, released_chart(tmp_path))
+    new = rendered(values | {"commonLabels": {"team": "shop"}}, CHART, "--is-upgrade")
     assert all(one["metadata"]["labels"]["team"] == "shop" for one in new.values())
     assert old["Deployment"]["spec"]["template"]["spec"] == new["Deployment"]["spec"]["template"]["spec"]
     del old["StatefulSet"]["spec"]["minReadySeconds"]
@@ -147,7 +152,7 @@ def test_the_application_registers_schedules_without_a_mounted_secret() -> None:
     [
         ({}, (), "application"),
         ({}, ("--is-upgrade",), "worker"),
-        ({"existingSecret": "mine"}, (), "worker"),
+        (PLAINTEXT | {"existingSecret": "mine"}, (), "worker"),
         ({"workers": {"args": ["--shell"]}}, (), "worker"),
         ({"workers": {"token": {"role": "application"}}}, ("--is-upgrade",), "application"),
     ],
@@ -180,7 +185,7 @@ def test_every_number_arrives_whole(way: str) -> None:
     assert {"image.tag", "commonLabels.K", "nodes.env.K", "nodes.storage.size"} <= {*paths}
     # The numbers ascend, so that minReplicas is below maxReplicas. They are far apart, since the chart adds to one.
     numbers = {path: 20_270_131 + 100 * place for place, path in enumerate(paths)}
-    values = copy.deepcopy(FEATURES)
+    values = copy.deepcopy(FEATURES) | {"tls": {"enabled": True}}
     for section in ("nodes", "workers"):
         values.setdefault(section, {})["serviceAccount"] = {"create": True}
     given = {path.replace(".K", f".K{number}"): number for path, number in numbers.items()}
@@ -209,18 +214,22 @@ def test_ending_a_hold_does_not_depend_on_helm_removing_a_key() -> None:
 
 
 def test_keda_owns_the_number_of_workers_down_to_zero() -> None:
-    objects = rendered({"workers": {"args": ["a:b"], "autoscaling": SCALING | {"minReplicas": 0}}})
+    objects = rendered(PLAINTEXT | {"workers": {"args": ["a:b"], "autoscaling": SCALING | {"minReplicas": 0}}})
     assert "replicas" not in objects["Deployment"]["spec"]
     assert objects["ScaledObject"]["spec"]["minReplicaCount"] == 0
 
 
 @pytest.mark.parametrize(
-    ("secret", "modes", "keys"),
-    [("", None, {}), ("tls", "bearer,tls", {"ca": "ca.crt", "cert": "tls.crt", "key": "tls.key"})],
+    ("tls", "modes", "keys"),
+    [
+        ({"enabled": False}, None, {}),
+        ({"enabled": True}, "bearer,tls", {"ca": "ca.crt", "cert": "tls.crt", "key": "tls.key"}),
+        ({"secretName": "tls"}, "bearer,tls", {"ca": "ca.crt", "cert": "tls.crt", "key": "tls.key"}),
+    ],
 )
-def test_keda_trusts_the_ca_before_and_after_2_18(secret: str, modes: str | None, keys: dict[str, str]) -> None:
+def test_keda_trusts_the_ca_before_and_after_2_18(tls: dict[str, Any], modes: str | None, keys: dict[str, str]) -> None:
     """Up to 2.17, its scaler reads one mode from `authMode`. Later, it needs the mode `tls` and a key pair for a CA."""
-    objects = rendered({"tls": {"secretName": secret}, "workers": {"args": ["a:b"], "autoscaling": SCALING}})
+    objects = rendered({"tls": tls, "workers": {"args": ["a:b"], "autoscaling": SCALING}})
     trigger = objects["ScaledObject"]["spec"]["triggers"][0]["metadata"]
     assert (trigger["authMode"], trigger.get("authModes")) == ("bearer", modes)
     given = objects["TriggerAuthentication"]["spec"]["secretTargetRef"]

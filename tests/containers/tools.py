@@ -45,12 +45,15 @@ def released_chart(directory: Path) -> Path:
 def rendered(values: Mapping[str, Any], chart: Path = CHART, *options: str) -> dict[str, Any]:
     """Renders the chart, and returns its objects by kind.
 
-    The headless Service has the key "Nodes", and a hook's pod has the name of its component, such as "guard".
+    The headless Service has the key "Nodes", and the Secret with the generated certificates "Certificates". A hook's
+    pod has the name of its component, such as "guard".
     """
 
     def key(one: dict[str, Any]) -> str:
         if one["kind"] == "Pod":
             return one["metadata"]["labels"]["app.kubernetes.io/component"]
+        if one["metadata"]["name"].endswith("-generated-tls"):
+            return "Certificates"
         return "Nodes" if one.get("spec", {}).get("clusterIP") else one["kind"]
 
     command = (tools("render") / "helm", "template", "jobs", chart, "--namespace=shop", "--values=-", *options)

@@ -20,7 +20,10 @@ existingSecret: ""
 commonLabels: {}
 
 tls:
-  # The name of a Secret with tls.crt, tls.key and ca.crt, for gRPC and HTTP. Default: both ports are unencrypted.
+  # Whether the gRPC and HTTP ports are encrypted. Default: a new installation has TLS, and an upgrade keeps what is
+  # deployed. With existingSecret or workers.autoscaling, the chart may ask you to choose.
+  enabled: null
+  # The name of a Secret with tls.crt, tls.key and ca.crt. Default: the chart generates one, valid for ten years.
   secretName: ""
 
 nodes:

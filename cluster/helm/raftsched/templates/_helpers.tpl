@@ -98,7 +98,7 @@ annotations: {{ include "raftsched.texts" (last .).podAnnotations }}
 {{- define "raftsched.callerEnv" -}}
 RAFTSCHED_NODES: {{ include "raftsched.eachNode" (list (first .) "%[2]s") | quote }}
 RAFTSCHED_TOKEN_FILE: /etc/raftsched/secrets/{{ last . }}
-{{- if (first .).Values.tls.secretName }}
+{{- if include "raftsched.tlsSecret" (first .) }}
 RAFTSCHED_TLS_AUTHORITY: /etc/raftsched/tls/ca.crt
 {{- end }}
 {{- end }}
@@ -121,7 +121,7 @@ RAFTSCHED_TLS_AUTHORITY: /etc/raftsched/tls/ca.crt
       {{- range index . 1 }}
       - {key: {{ . }}, path: {{ . }}}
       {{- end }}
-{{- with $root.Values.tls.secretName }}
+{{- with include "raftsched.tlsSecret" $root }}
 - name: tls
   secret:
     secretName: {{ . | quote }}
@@ -135,7 +135,7 @@ RAFTSCHED_TLS_AUTHORITY: /etc/raftsched/tls/ca.crt
 
 {{- define "raftsched.mounts" -}}
 - {name: secrets, mountPath: /etc/raftsched/secrets, readOnly: true}
-{{- if .Values.tls.secretName }}
+{{- if include "raftsched.tlsSecret" . }}
 - {name: tls, mountPath: /etc/raftsched/tls, readOnly: true}
 {{- end }}
 {{- end }}

@@ -11,7 +11,7 @@ RAFTSCHED_AUTH_ENFORCE: "true"
 RAFTSCHED_RETENTION_INITIAL_MAX_SIZE: "50%"
 RAFTSCHED_HTTP_LISTEN: "[::]:8100"
 RAFTSCHED_HTTP_HOSTS: {{ $name }} {{ $service }} {{ $service }}.svc {{ $service }}.svc.{{ .Values.clusterDomain }}
-{{- if .Values.tls.secretName }}
+{{- if include "raftsched.tlsSecret" . }}
 RAFTSCHED_TLS_CERTIFICATE: /etc/raftsched/tls/tls.crt
 RAFTSCHED_TLS_KEY: /etc/raftsched/tls/tls.key
 RAFTSCHED_TLS_REQUIRE_CLIENT_CERTIFICATE: "false"
@@ -31,7 +31,7 @@ RAFTSCHED_HTTP_INSECURE: "true"
 {{/* The pod template of the nodes. */}}
 {{- define "raftsched.nodePod" -}}
 {{- $selector := include "raftsched.selector" (list . "node") }}
-{{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secretName) }}
+{{- $scheme := ternary "HTTP" "HTTPS" (empty (include "raftsched.tlsSecret" .)) }}
 {{- $pauseSeconds := 10 }}
 {{- $nodes := .Values.nodes -}}
 metadata: {{- include "raftsched.podMetadata" (list . "node" $nodes) | nindent 2 }}

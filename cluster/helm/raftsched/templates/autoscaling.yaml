@@ -20,7 +20,7 @@ metadata:
 spec:
   secretTargetRef:
     - {parameter: token, name: {{ include "raftsched.secret" . | quote }}, key: viewer.token}
-    {{- with .Values.tls.secretName }}
+    {{- with include "raftsched.tlsSecret" . }}
     - {parameter: ca, name: {{ quote . }}, key: ca.crt}
     # From 2.18 on, KEDA uses the CA only in the mode `tls`, which needs a key pair. The nodes never ask KEDA for it.
     - {parameter: cert, name: {{ quote . }}, key: tls.crt}
@@ -41,11 +41,11 @@ spec:
       metricType: AverageValue
       authenticationRef: {name: {{ $name }}-workers}
       metadata:
-        url: {{ ternary "http" "https" (empty .Values.tls.secretName) }}://{{ $name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:8100/api/demand?{{ join "&" $query }}
+        url: {{ ternary "http" "https" (empty (include "raftsched.tlsSecret" .)) }}://{{ $name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:8100/api/demand?{{ join "&" $query }}
         valueLocation: demand
         targetValue: {{ required "workers.autoscaling.target: give the number of handlers that one pod runs at once" $scaling.target | int | quote }}
         authMode: bearer
-        {{- if .Values.tls.secretName }}
+        {{- if include "raftsched.tlsSecret" . }}
         # KEDA prefers this key from 2.18 on. Earlier releases ignore it, and would refuse two modes in `authMode`.
         authModes: bearer,tls
         {{- end }}

@@ -17,7 +17,7 @@ spec:
       interval: {{ .Values.serviceMonitor.interval | quote }}
       authorization:
         credentials: {name: {{ include "raftsched.secret" . | quote }}, key: viewer.token}
-      {{- with .Values.tls.secretName }}
+      {{- with include "raftsched.tlsSecret" . }}
       scheme: https
       tlsConfig:
         # Prometheus connects to IP addresses. All nodes share one certificate, so any node's name verifies it.

@@ -1,0 +1,54 @@
+{{- define "raftsched.generatedTlsName" -}}
+{{ include "raftsched.name" . }}-generated-tls
+{{- end }}
+
+{{/* The name of the Secret with the certificates, or nothing without TLS. It is cached in the root context. */}}
+{{- define "raftsched.tlsSecret" -}}
+{{- if not (hasKey . "tlsSecret") }}
+{{- $_ := set . "tlsSecret" (include "raftsched.chosenTlsSecret" .) }}
+{{- end }}
+{{- .tlsSecret }}
+{{- end }}
+
+{{- define "raftsched.chosenTlsSecret" -}}
+{{- $tls := .Values.tls }}
+{{- $generated := include "raftsched.generatedTlsName" . }}
+{{- if kindIs "bool" $tls.enabled }}
+{{- if $tls.enabled }}
+{{- $tls.secretName | default $generated }}
+{{- else if $tls.secretName }}
+{{- fail "tls.secretName: tls.enabled is false; remove one of the two" }}
+{{- end }}
+{{- else if $tls.secretName }}
+{{- $tls.secretName }}
+{{- else }}
+{{- $secret := include "raftsched.defaultTlsSecret" . }}
+{{- if and (eq $secret $generated) .Values.workers.autoscaling.enabled }}
+{{- fail "tls.enabled: KEDA can verify the nodes only if it gets their private key. Set tls.enabled=true to give it the generated key, tls.secretName to use your own certificate, or tls.enabled=false to send tokens and payloads unencrypted" }}
+{{- end }}
+{{- $secret }}
+{{- end }}
+{{- end }}
+
+{{/*
+The TLS Secret if the values choose none. An existing cluster keeps its transport, since a change would cut its workers
+off. Its StatefulSet is missing after an uninstall, and while it is replaced to enlarge the volumes. Its Secrets remain.
+*/}}
+{{- define "raftsched.defaultTlsSecret" -}}
+{{- $name := include "raftsched.name" . }}
+{{- $generated := include "raftsched.generatedTlsName" . }}
+{{- $deployed := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- if $deployed }}
+{{- range $deployed.spec.template.spec.volumes }}
+{{- if eq .name "tls" }}{{ (.secret).secretName }}{{ end }}
+{{- end }}
+{{- else if lookup "v1" "Secret" .Release.Namespace $generated }}
+{{- $generated }}
+{{- else if .Release.IsInstall }}
+{{- /* The volumes may have outlived an uninstall. And under `helm template`, an upgrade looks like an installation. */}}
+{{- if or .Values.existingSecret (lookup "v1" "Secret" .Release.Namespace $name) }}
+{{- fail "tls.enabled: the cluster's Secret exists already, so choose the transport. Set tls.secretName to use your own certificate, tls.enabled=true to generate one (not with `helm template` or Argo CD, which would replace it each time), or tls.enabled=false to send tokens and payloads unencrypted, as an existing cluster without tls.secretName does" }}
+{{- end }}
+{{- $generated }}
+{{- end }}
+{{- end }}
