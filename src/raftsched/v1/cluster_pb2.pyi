@@ -448,7 +448,7 @@ class Queue(_message.Message):
     def __init__(self, name: _Optional[str] = ..., ready: _Optional[int] = ..., workers: _Optional[int] = ...) -> None: ...
 
 class Worker(_message.Message):
-    __slots__ = ("session", "name", "queues", "leased", "expire_time", "handlers", "draining", "ejected_handlers", "absent_since")
+    __slots__ = ("session", "name", "queues", "leased", "expire_time", "handlers", "draining", "ejected_handlers", "absent_since", "namespace")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     QUEUES_FIELD_NUMBER: _ClassVar[int]
@@ -458,6 +458,7 @@ class Worker(_message.Message):
     DRAINING_FIELD_NUMBER: _ClassVar[int]
     EJECTED_HANDLERS_FIELD_NUMBER: _ClassVar[int]
     ABSENT_SINCE_FIELD_NUMBER: _ClassVar[int]
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     session: int
     name: str
     queues: _containers.RepeatedScalarFieldContainer[str]
@@ -467,7 +468,8 @@ class Worker(_message.Message):
     draining: bool
     ejected_handlers: _containers.RepeatedScalarFieldContainer[str]
     absent_since: _timestamp_pb2.Timestamp
-    def __init__(self, session: _Optional[int] = ..., name: _Optional[str] = ..., queues: _Optional[_Iterable[str]] = ..., leased: _Optional[int] = ..., expire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., handlers: _Optional[_Iterable[str]] = ..., draining: bool = ..., ejected_handlers: _Optional[_Iterable[str]] = ..., absent_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    namespace: str
+    def __init__(self, session: _Optional[int] = ..., name: _Optional[str] = ..., queues: _Optional[_Iterable[str]] = ..., leased: _Optional[int] = ..., expire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., handlers: _Optional[_Iterable[str]] = ..., draining: bool = ..., ejected_handlers: _Optional[_Iterable[str]] = ..., absent_since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., namespace: _Optional[str] = ...) -> None: ...
 
 class StartVerificationRequest(_message.Message):
     __slots__ = ()

@@ -126,6 +126,7 @@ COMMENTS = {
     'raftsched.v1.Worker.draining': 'True if the worker is shutting down and is finishing its running handlers.',
     'raftsched.v1.Worker.ejected_handlers': 'The handlers of which the worker gets only probes, because its last attempts of them failed. The worker need not be at fault. Sorted by name.',
     'raftsched.v1.Worker.absent_since': 'Set while the worker is absent: its heartbeats have stopped, and its session stays open only for runs that start at most once. This is the time of its last heartbeat, and `expire_time` is when the first of them becomes a dead letter.',
+    'raftsched.v1.Worker.namespace': 'The namespace that the worker serves. Empty if it serves all.',
     'raftsched.v1.StartVerificationResponse.index': 'The log index at which every node reads its state. If this node is already verifying, it is the index of that verification.',
     'raftsched.v1.GetVerificationResponse.node': 'The id of the responding node.',
     'raftsched.v1.GetVerificationResponse.index': 'The log index at which the state is verified. 0 if this node has verified nothing since its start; the fields below are then unset.',

@@ -137,7 +137,7 @@ class NodeExchange(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[ServerMessage, _Mapping]]] = ..., interval_ms: _Optional[int] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("worker", "session", "queues", "cluster_id", "handlers", "sends_receipts", "uses_exchanges", "accepts_large_payloads", "uses_fragments", "slot_pool", "claims_starts", "serves_output", "run_grace_ms", "is_standby")
+    __slots__ = ("worker", "session", "queues", "cluster_id", "handlers", "sends_receipts", "uses_exchanges", "accepts_large_payloads", "uses_fragments", "slot_pool", "claims_starts", "serves_output", "run_grace_ms", "is_standby", "served_namespace")
     WORKER_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     QUEUES_FIELD_NUMBER: _ClassVar[int]
@@ -152,6 +152,7 @@ class Hello(_message.Message):
     SERVES_OUTPUT_FIELD_NUMBER: _ClassVar[int]
     RUN_GRACE_MS_FIELD_NUMBER: _ClassVar[int]
     IS_STANDBY_FIELD_NUMBER: _ClassVar[int]
+    SERVED_NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     worker: str
     session: int
     queues: _containers.RepeatedScalarFieldContainer[str]
@@ -166,7 +167,8 @@ class Hello(_message.Message):
     serves_output: bool
     run_grace_ms: int
     is_standby: bool
-    def __init__(self, worker: _Optional[str] = ..., session: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ..., cluster_id: _Optional[str] = ..., handlers: _Optional[_Iterable[str]] = ..., sends_receipts: bool = ..., uses_exchanges: bool = ..., accepts_large_payloads: bool = ..., uses_fragments: bool = ..., slot_pool: _Optional[_Union[SlotPool, _Mapping]] = ..., claims_starts: bool = ..., serves_output: bool = ..., run_grace_ms: _Optional[int] = ..., is_standby: bool = ...) -> None: ...
+    served_namespace: str
+    def __init__(self, worker: _Optional[str] = ..., session: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ..., cluster_id: _Optional[str] = ..., handlers: _Optional[_Iterable[str]] = ..., sends_receipts: bool = ..., uses_exchanges: bool = ..., accepts_large_payloads: bool = ..., uses_fragments: bool = ..., slot_pool: _Optional[_Union[SlotPool, _Mapping]] = ..., claims_starts: bool = ..., serves_output: bool = ..., run_grace_ms: _Optional[int] = ..., is_standby: bool = ..., served_namespace: _Optional[str] = ...) -> None: ...
 
 class SlotPool(_message.Message):
     __slots__ = ("handlers", "slots")

@@ -37,6 +37,7 @@ COMMENTS = {
     'raftsched.v1.Hello.serves_output': 'True if the worker responds to OutputRequest.',
     'raftsched.v1.Hello.run_grace_ms': "If not 0, the grace time of the worker's RUNNING executions whose jobs lack one: they stay leased for this long after the session has expired, but for at most 7 days. Then they are lost, and leased again as usual. Its LEASED executions count as not begun.",
     'raftsched.v1.Hello.is_standby': "True for a stream that only renews a session whose other streams are not being read, because the worker's event loop is blocked. The node leases nothing through those streams until they send a message. This stream's heartbeats revoke no lease, and are answered with Renewed.unlisted.",
+    'raftsched.v1.Hello.served_namespace': 'The namespace whose executions the session is leased, or "*" for all that the token allows. Empty means "*". Send "default" if the application names none: a token for one namespace, and any host\'s token, then decides instead. Any other name that differs from the token\'s namespace is refused with PERMISSION_DENIED.',
     'raftsched.v1.SlotPool': "A part of a worker's slots to which some handlers are confined, such as the processes of a Python worker. Their executions need credit both in Credit.total and in Credit.pool_total, and arrive in batches of their own.",
     'raftsched.v1.SlotPool.handlers': '1–10,000 handlers. A later stream of the session may add handlers.',
     'raftsched.v1.SlotPool.slots': '1–1,000,000.',
