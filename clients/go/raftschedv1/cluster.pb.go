@@ -2135,7 +2135,9 @@ type Worker struct {
 	// Set while the worker is absent: its heartbeats have stopped, and its session stays open only for runs that start at
 	// most once. This is the time of its last heartbeat, and `expire_time` is when the first of them becomes a dead
 	// letter.
-	AbsentSince   *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=absent_since,json=absentSince,proto3" json:"absent_since,omitempty"`
+	AbsentSince *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=absent_since,json=absentSince,proto3" json:"absent_since,omitempty"`
+	// The namespace that the worker serves. Empty if it serves all.
+	Namespace     string `protobuf:"bytes,10,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2231,6 +2233,13 @@ func (x *Worker) GetAbsentSince() *timestamppb.Timestamp {
 		return x.AbsentSince
 	}
 	return nil
+}
+
+func (x *Worker) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
 }
 
 type StartVerificationRequest struct {
@@ -3088,7 +3097,7 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05ready\x18\x02 \x01(\x04R\x05ready\x12\x18\n" +
-	"\aworkers\x18\x03 \x01(\rR\aworkers\"\xc5\x02\n" +
+	"\aworkers\x18\x03 \x01(\rR\aworkers\"\xe3\x02\n" +
 	"\x06Worker\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -3099,7 +3108,9 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\bhandlers\x18\x06 \x03(\tR\bhandlers\x12\x1a\n" +
 	"\bdraining\x18\a \x01(\bR\bdraining\x12)\n" +
 	"\x10ejected_handlers\x18\b \x03(\tR\x0fejectedHandlers\x12=\n" +
-	"\fabsent_since\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\vabsentSince\"\x1a\n" +
+	"\fabsent_since\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\vabsentSince\x12\x1c\n" +
+	"\tnamespace\x18\n" +
+	" \x01(\tR\tnamespace\"\x1a\n" +
 	"\x18StartVerificationRequest\"1\n" +
 	"\x19StartVerificationResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\"\x18\n" +

@@ -984,9 +984,13 @@ type Hello struct {
 	// True for a stream that only renews a session whose other streams are not being read, because the worker's event
 	// loop is blocked. The node leases nothing through those streams until they send a message. This stream's heartbeats
 	// revoke no lease, and are answered with Renewed.unlisted.
-	IsStandby     bool `protobuf:"varint,24,opt,name=is_standby,json=isStandby,proto3" json:"is_standby,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	IsStandby bool `protobuf:"varint,24,opt,name=is_standby,json=isStandby,proto3" json:"is_standby,omitempty"`
+	// The namespace whose executions the session is leased, or "*" for all that the token allows. Empty means "*". Send
+	// "default" if the application names none: a token for one namespace, and any host's token, then decides instead. Any
+	// other name that differs from the token's namespace is refused with PERMISSION_DENIED.
+	ServedNamespace string `protobuf:"bytes,25,opt,name=served_namespace,json=servedNamespace,proto3" json:"served_namespace,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Hello) Reset() {
@@ -1115,6 +1119,13 @@ func (x *Hello) GetIsStandby() bool {
 		return x.IsStandby
 	}
 	return false
+}
+
+func (x *Hello) GetServedNamespace() string {
+	if x != nil {
+		return x.ServedNamespace
+	}
+	return ""
 }
 
 // A part of a worker's slots to which some handlers are confined, such as the processes of a Python worker. Their
@@ -3602,7 +3613,7 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\fNodeExchange\x127\n" +
 	"\bmessages\x18\x01 \x03(\v2\x1b.raftsched.v1.ServerMessageR\bmessages\x12\x1f\n" +
 	"\vinterval_ms\x18\x02 \x01(\rR\n" +
-	"intervalMs\"\xf7\x03\n" +
+	"intervalMs\"\xa2\x04\n" +
 	"\x05Hello\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x16\n" +
@@ -3620,7 +3631,8 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\frun_grace_ms\x18\x17 \x01(\x04R\n" +
 	"runGraceMs\x12\x1d\n" +
 	"\n" +
-	"is_standby\x18\x18 \x01(\bR\tisStandby\"<\n" +
+	"is_standby\x18\x18 \x01(\bR\tisStandby\x12)\n" +
+	"\x10served_namespace\x18\x19 \x01(\tR\x0fservedNamespace\"<\n" +
 	"\bSlotPool\x12\x1a\n" +
 	"\bhandlers\x18\x01 \x03(\tR\bhandlers\x12\x14\n" +
 	"\x05slots\x18\x02 \x01(\rR\x05slots\"\xa8\x02\n" +
