@@ -104,7 +104,7 @@ class Shard:
             if self.broker == "raftsched":
                 cluster = Cluster(directory, nodes=self.nodes, session_ttl_ms=10_000)
                 stack.enter_context(closing(cluster)).start()
-                broker_url = "raftsched://" + "/".join(cluster.addresses.values())
+                broker_url = "raftsched://" + "/".join(cluster.addresses.values()) + "?priority_order=rabbitmq"
             yield {
                 "TEST_BROKER": broker_url,
                 "TEST_BACKEND": broker_url if self.backend == "raftsched" else redis.url,

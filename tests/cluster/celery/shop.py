@@ -29,7 +29,9 @@ class Shop:
         self.directory = directory
         directory.mkdir(parents=True)
         (directory / tasks.STARTS_FILE).touch()
-        options = {"namespace": f"shop-{uuid.uuid4().hex[:8]}", **(options or {})}
+        options = {"namespace": f"shop-{uuid.uuid4().hex[:8]}", "beat": True, "priority_order": "rabbitmq"} | (
+            options or {}
+        )
         self.namespace = options["namespace"]
         url = "raftsched://" + "/".join(cluster.addresses.values())
         self.settings = {

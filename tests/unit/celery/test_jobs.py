@@ -27,22 +27,23 @@ def test_tasks_start_in_their_order_unless_they_ask_for_fair_shares() -> None:
 
 
 @pytest.mark.parametrize(
-    ("query", "expected", "warning"),
+    ("query", "expected"),
     [
-        ("", [0, 2, 3, 9], "priority_order"),
-        ("priority_order=rabbitmq", [0, 2, 3, 9], ""),
-        ("priority_order=redis", [9, 9, 6, 0], ""),
-        ("queue_order_strategy=priority", [9, 9, 6, 0], ""),
-        ("priority_steps=0,1,2,3,4", [9, 7, 6, 5], ""),
-        ("queue_order_strategy=round_robin&sep=:", [0, 2, 3, 9], "priority_order"),
+        ("priority_order=rabbitmq", [0, 2, 3, 9]),
+        ("priority_order=redis", [9, 9, 6, 0]),
+        ("queue_order_strategy=priority", [9, 9, 6, 0]),
+        ("priority_steps=0,1,2,3,4", [9, 7, 6, 5]),
     ],
 )
-def test_priorities_have_the_stated_order_or_one_warning(
-    query: str, expected: list[int], warning: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    priorities._warn_once.cache_clear()
+def test_priorities_have_the_stated_order(query: str, expected: list[int]) -> None:
     assert [job_of(query, priority=priority).priority for priority in (0, 2, 3, 9)] == expected
-    assert [warning in text for text in caplog.messages] == [True] * bool(warning)
+
+
+@pytest.mark.parametrize("query", ["", "queue_order_strategy=round_robin&sep=:"])
+def test_a_priority_without_a_stated_order_is_refused(query: str) -> None:
+    assert job_of(query, priority=0).priority == 0
+    with pytest.raises(InvalidField, match="priority_order=redis"):
+        job_of(query, priority=1)
 
 
 def test_a_priority_above_nine_gets_a_warning(caplog: pytest.LogCaptureFixture) -> None:

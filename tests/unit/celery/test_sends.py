@@ -27,11 +27,11 @@ async def node(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[JobsNode]:
 
 @pytest.fixture
 def broker(node: JobsNode) -> Broker:
-    return Broker("raftsched://", Options((node.address,), send_timeout=DEADLINE_S))
+    return Broker("raftsched://", Options((node.address,), priority_order="rabbitmq", send_timeout=DEADLINE_S))
 
 
 def test_a_message_names_its_job() -> None:
-    job = jobs.create_request(MESSAGE, Options(()), "mail", 0, "first").job
+    job = jobs.create_request(MESSAGE, Options((), priority_order="rabbitmq"), "mail", 0, "first").job
     assert (job.handler, job.queue, job.priority, job.labels["celery.id"]) == ("shop.add", "mail", 3, "4711")
     assert job.run_at.ToDatetime(UTC) == datetime(2030, 1, 1, tzinfo=UTC)
 
