@@ -108,7 +108,7 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 	for _, entry := range message.Upstreams {
 		upstreams[entry.ExecutionId] = slices.Concat(entry.Executions, entry.Others)
 	}
-	arrived, now := time.Now(), uptime()
+	arrived, now, only := time.Now(), uptime(), s.onlyNamespace()
 	st.lastBatch, s.waiting = now, slices.Grow(s.waiting, len(message.ExecutionIds))
 	for i, id := range message.ExecutionIds {
 		if earlier := s.byID[id]; earlier != nil {
@@ -118,11 +118,11 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 			s.abandon(earlier, ErrLeaseLost)
 			s.forget(earlier)
 		}
-		if _, declined := s.declined[leaseKey{message.Token, id}]; declined {
+		kind := st.kinds[column(message.KindIndexes, i, 0)]
+		if _, declined := s.declined[leaseKey{message.Token, id}]; declined || only != "" && kind.Namespace != only {
 			s.release(message.Token, id)
 			continue
 		}
-		kind := st.kinds[column(message.KindIndexes, i, 0)]
 		l := &lease{startBy: never, payload: column(message.Payloads, i, nil), Execution: &Execution{
 			ID:           id,
 			JobID:        message.JobIds[i],
@@ -174,6 +174,16 @@ func (s *session) awaitUpgrade(message *pb.LeaseBatch) {
 	for _, id := range message.ExecutionIds {
 		s.release(message.Token, id)
 	}
+}
+
+// onlyNamespace returns the namespace outside which executions are released (rule W62), or "" if the node decides. A
+// token or a client certificate may give the worker another namespace than "default".
+func (s *session) onlyNamespace() string {
+	config := s.client.config
+	if s.Namespace == "*" || s.Namespace == "default" && (config.tokens.get() != "" || config.security.Info().SecurityProtocol == "tls") {
+		return ""
+	}
+	return s.Namespace
 }
 
 // column returns item i of a repeated field of a LeaseBatch. The node omits the field if all items equal the default.

@@ -175,7 +175,7 @@ func (s *session) join(st *stream, call pb.WorkerService_ConnectClient) (joined 
 	hello := &pb.Hello{
 		Worker: s.Name, Queues: s.Queues, Handlers: slices.Sorted(maps.Keys(s.handlers)),
 		SendsReceipts: true, UsesExchanges: true, AcceptsLargePayloads: true, UsesFragments: true, ClaimsStarts: true,
-		ServesOutput: true,
+		ServesOutput: true, ServedNamespace: s.Namespace,
 	}
 	s.locked(func() {
 		hello.Session, hello.ClusterId = s.id, s.cluster

@@ -17,6 +17,9 @@ type Worker struct {
 	Config Config
 	// Queues lists the queues to take executions from. Default: "default".
 	Queues []string
+	// Namespace is the namespace whose executions the worker takes, or "*" for all that its token allows. Default: the
+	// token's namespace, or else "default".
+	Namespace string
 	// Concurrency is the maximum number of handlers that run at once. Default: 100.
 	Concurrency int
 	// Name appears in the cluster's status and in attempts. Default: the host name and process id.
@@ -130,6 +133,7 @@ func (w *Worker) complete() (Worker, error) {
 	}
 	return Worker{
 		Queues:      queues,
+		Namespace:   cmp.Or(w.Namespace, "default"),
 		Concurrency: cmp.Or(w.Concurrency, 100),
 		Name:        cmp.Or(w.Name, fmt.Sprintf("%s-%d", hostName(), os.Getpid())),
 		Grace:       cmp.Or(w.Grace, 30*time.Second),

@@ -168,8 +168,8 @@ services:
   schedules:
     <<: *container
     profiles: [worker]
-    entrypoint: [sh, -ec, 'case $$1 in --shell|--http*) ;; *) raftsched worker "$$1" --register-schedules ;; esac', sh]
-    command: ["${APPLICATION:-app:app}"]
+    entrypoint: [sh, -ec, 'case $$1 in --shell|--http*) ;; *) raftsched worker "$$@" --register-schedules ;; esac', sh]
+    command: ${APPLICATION:-app:app}
     environment: {<<: *admin, RAFTSCHED_TOKEN_FILE: /etc/raftsched/worker/editor.token}
     depends_on:
       schedules-token: {condition: service_completed_successfully}
@@ -184,7 +184,7 @@ services:
     profiles: [worker]
     restart: unless-stopped
     stop_grace_period: 45s
-    command: [worker, "${APPLICATION:-app:app}"]
+    command: worker ${APPLICATION:-app:app}
     environment: {<<: *client, RAFTSCHED_TOKEN_FILE: /etc/raftsched/worker/worker.token}
     depends_on:
       worker-token: {condition: service_completed_successfully}

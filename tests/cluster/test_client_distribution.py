@@ -235,7 +235,9 @@ class Echo(BaseHTTPRequestHandler):
 @pytest.mark.soak
 def test_the_other_extras_work_at_the_lowest_versions(wheel: Path, application: Application) -> None:
     install(application.venv, wheel, "pytest", *floors())
-    assert "clients/python[http]" in application.run("raftsched", "worker", "--http=http://localhost", exit_code=2)
+    assert "clients/python[http]" in application.run(
+        "raftsched", "worker", "--http=http://localhost", "--queue=web", exit_code=2
+    )
     assert "clients/python[otel]" in application.run("raftsched", "worker", "mail:app", "--trace", exit_code=2)
     program = "import raftsched.outbox.sqlalchemy"
     assert "clients/python[sqlalchemy]" in application.run("python", "-c", program, exit_code=1)
@@ -251,7 +253,9 @@ def test_the_other_extras_work_at_the_lowest_versions(wheel: Path, application: 
         assert "process:Ada" in application.run("python", "-c", SEND_MAIL)
     with HTTPServer(("127.0.0.1", 0), Echo) as server, SyncClient([application.nodes]) as client:
         threading.Thread(target=server.handle_request, daemon=True).start()
-        with application.running("raftsched", "worker", f"--http=http://127.0.0.1:{server.server_port}"):
+        with application.running(
+            "raftsched", "worker", f"--http=http://127.0.0.1:{server.server_port}", "--handler=echo"
+        ):
             assert client.wait_result(client.create("echo", payload=b"hello"), timeout=60) == b"hello"
 
 

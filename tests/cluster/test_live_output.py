@@ -30,7 +30,7 @@ def test_a_run_is_followed_through_its_retry_from_another_node(tmp_path: Path) -
 
         with SyncClient([cluster.addresses[2]]) as client:
             until(lambda: (status := client.status()).level == status.highest_level)
-        cluster.start_worker_program("host", command("worker", "--shell", "--name=host", node=1))
+        cluster.start_worker_program("host", command("worker", "--shell", "--queue=default", "--name=host", node=1))
         payload = json.dumps({"command": f"cd {shlex.quote(str(tmp_path))}\n{SCRIPT}"})
         create = command("job", "create", "shell.run", "--name=report", f"--payload={payload}", "--max-attempts=2")
         numbers = "".join(f"{number}\n" for number in range(1, 50_001))

@@ -176,7 +176,7 @@ def test_the_charts_alerts_name_the_cluster_and_the_namespace_of_the_jobs(tmp_pa
             cluster = clusters[name] = running.enter_context(closing(Cluster(tmp_path / name, nodes=1)))
             (port,) = free_ports(1)
             cluster.nodes[1].command += [f"--http-listen=127.0.0.1:{port}"]
-            cluster.start().start_worker("worker")
+            cluster.start().start_worker("worker", "--namespace=*")
             scrapes.append(as_the_operator_scrapes(name, port))
         prometheus = running.enter_context(scraping(tmp_path, scrapes))
         until(lambda: len(prometheus.query("raftsched_jobs")) == len(clusters), "both clusters are scraped")

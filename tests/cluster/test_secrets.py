@@ -176,7 +176,7 @@ def use_mail(transcript: Transcript) -> None:
 
 def use_an_http_worker(transcript: Transcript, port: int) -> None:
     python, *_ = transcript.cluster.nodes[1].command
-    arguments = ["worker", "--http", "--log-level=debug", "--http-header=X-Api-Key: public"]
+    arguments = ["worker", "--http", "--queue=default", "--log-level=debug", "--http-header=X-Api-Key: public"]
     path = f"jobs/{HANDLER_PATH_KEY}?key={quote(HANDLER_QUERY_KEY, safe='')}"
     variables = OWN_PROCESS | {
         "RAFTSCHED_TOKEN": transcript.protection.worker_token,

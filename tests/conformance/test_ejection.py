@@ -21,7 +21,7 @@ async def test_a_broken_worker_gets_only_probes_until_it_is_repaired(
     spec = JobSpec("need", queue=name, retry=RetryPolicy(max_attempts=9, initial_backoff=timedelta(milliseconds=10)))
     async with (
         Client([node], namespace=name, timeout_s=DEADLINE_S) as client,
-        running(worker, [node], QUEUE=name, SLOTS="1", NEEDS=str(tmp_path)) as healthy,
+        running(worker, [node], QUEUE=name, NAMESPACE=name, SLOTS="1", NEEDS=str(tmp_path)) as healthy,
     ):
 
         async def are_ejected(*handlers: str) -> bool:
@@ -36,7 +36,7 @@ async def test_a_broken_worker_gets_only_probes_until_it_is_repaired(
         await client.create("hold", queue=name, payload=str(gate))
         await eventually(lambda: healthy.lines, "the handler's start")
         await client.create_many([spec] * 60)
-        async with running(worker, [node], QUEUE=name, NEEDS=str(database)) as broken:
+        async with running(worker, [node], QUEUE=name, NAMESPACE=name, NEEDS=str(database)) as broken:
             await eventually(lambda: are_ejected("need"), "the ejection", every_s=0.1)
             assert len(broken.lines) <= 20
             database.touch()

@@ -82,6 +82,6 @@ async def test_a_program_for_the_first_module_still_works(project: Path, node: s
     shell("go build -o program .", project)
     async with running([str(project / "program"), "worker"], [node]):
         # The tour ends with an invalid call.
-        printed = shell("! timeout 120 ./program tour go-released", project, RAFTSCHED_NODES=node)
+        printed = shell("! timeout 120 ./program tour default", project, RAFTSCHED_NODES=node)
     assert printed.splitlines()[:4] == ["sum 5", "same true", "workflow hi!", "failed true 2"]
     assert printed.splitlines()[-1] == "error INVALID_FIELD job.handler"

@@ -16,7 +16,7 @@ async def test_sends_with_one_key_share_a_job(sdk: list[str], language: str, nod
     name = f"keys-{language}"
     async with (
         Client([node], namespace=name, timeout_s=DEADLINE_S) as client,
-        running([*sdk, "worker"], [node], QUEUE=name) as worker,
+        running([*sdk, "worker"], [node], QUEUE=name, NAMESPACE=name) as worker,
     ):
         begun = await client.create("hold", queue=name, key="r", payload="no-such-file")
         await eventually(lambda: worker.lines, "the handler's start")

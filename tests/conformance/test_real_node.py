@@ -54,7 +54,7 @@ async def test_calls_and_a_worker_succeed_with_tls_and_tokens(
     sdk: list[str], secured: SecuredCluster, admin: Client
 ) -> None:
     for_worker, for_client = await new_token(admin, Role.WORKER), await new_token(admin, Role.EDITOR)
-    async with running([*sdk, "worker"], secured.nodes, RAFTSCHED_TOKEN=for_worker, **secured.tls()):
+    async with running([*sdk, "worker"], secured.nodes, NAMESPACE="*", RAFTSCHED_TOKEN=for_worker, **secured.tls()):
         tour = [*sdk, "tour", f"tour-{next(_numbers)}"]
         assert await output(tour, secured.nodes, RAFTSCHED_TOKEN=for_client, **secured.tls()) == [
             "sum 5",
@@ -68,6 +68,24 @@ async def test_calls_and_a_worker_succeed_with_tls_and_tokens(
             "watched true",
             "error INVALID_FIELD job.handler",
         ]
+
+
+@rule("W62")
+async def test_a_worker_serves_the_namespace_of_its_token_and_no_other(
+    worker: list[str], language: str, secured: SecuredCluster, admin: Client
+) -> None:
+    queue = f"tokens-{language}"
+    token = (await admin.create_token(queue, Role.WORKER, namespace="shop", queues=[queue])).token
+    variables = {"QUEUE": queue, "RAFTSCHED_TOKEN": token, **secured.tls()}
+    async with running(worker, secured.nodes, NAMESPACE="bank", **variables) as refused:
+        assert await refused.exit_code() != 0
+        assert "only in the namespace shop, not in bank" in refused.log() + "".join(refused.lines)
+    other, own = [await admin.create("echo", queue=queue, namespace=name, payload="hi") for name in ("default", "shop")]
+    async with running(worker, secured.nodes, **variables) as program:
+        assert await admin.wait_result(own.id, timeout=DEADLINE_S) == b"hi"
+        assert [one.namespace async for one in admin.workers(queue=queue, linearizable=True)] == ["shop"]
+        assert "serves the namespace default" in (await admin.explain(other.id)).summary
+        assert program.process.returncode is None
 
 
 @rule("C14")

@@ -23,7 +23,7 @@ async def test_named_schedules_are_saved_and_removed_by_name(sdk: list[str], lan
     await add.recurring("user-7/a", cron="@yearly", paused=True).aschedule(0, 0)
     async with (
         Client([node], namespace=name, timeout_s=DEADLINE_S) as client,
-        running([*sdk, "worker"], [node], QUEUE=name),
+        running([*sdk, "worker"], [node], QUEUE=name, NAMESPACE=name),
     ):
         start = str(int(START.timestamp()))
         assert await output([*sdk, "schedules", name, start], [node]) == [

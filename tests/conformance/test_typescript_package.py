@@ -160,6 +160,6 @@ async def test_the_program_of_0_3_0_compiles_and_works(project: Path, node: str)
     (project / "old.ts").write_text(shell(f"git show {RELEASE_0_3_0}:tests/conformance/programs/main.ts", ROOT))
     shell(f"{TSC} old.ts", project)
     old = ["node", str(project / "old.js")]
-    async with running([*old, "worker"], [node]), running([*old, "tour", "released"], [node]) as tour:
+    async with running([*old, "worker"], [node]), running([*old, "tour", "default"], [node]) as tour:
         await tour.exit_code()
         assert {"sum 5", "workflow hi!", "failed true 2", "listed 120", "watched true"} <= set(tour.lines)

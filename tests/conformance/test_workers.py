@@ -40,6 +40,29 @@ async def test_all_streams_share_one_session_and_results_arrive(start_cluster: S
         await cluster.until(lambda: cluster.held_tokens == [])
 
 
+@rule("W62")
+@pytest.mark.parametrize(("named", "other"), [("", "shop"), ("shop", "default")])
+async def test_a_worker_names_its_namespace_and_releases_executions_of_others(
+    start_cluster: StartCluster, named: str, other: str
+) -> None:
+    async with start_cluster(variables={"NAMESPACE": named} if named else {}) as cluster:
+        assert [hello.served_namespace for hello in cluster.all_messages("hello")] == [named or "default"]
+        cluster.lease_only_at(None)
+        [foreign], own = cluster.offer("echo", namespace=other), cluster.offer("echo", namespace=named or "default")
+        cluster.lease_to(cluster.connections[0], [foreign, *own])
+        await cluster.succeed_once(own)
+        await cluster.until(lambda: cluster.all_messages("release") and cluster.held_tokens == [])
+        released = {one for lease in cluster.all_messages("release")[0].leases for one in lease.execution_ids}
+        assert (released, cluster.begins(foreign), cluster.failures()) == ({foreign.id}, 0, {})
+
+
+@rule("W62")
+async def test_a_worker_of_all_namespaces_runs_each(start_cluster: StartCluster) -> None:
+    async with start_cluster(variables={"NAMESPACE": "*"}) as cluster:
+        assert cluster.all_messages("hello")[0].served_namespace == "*"
+        await cluster.succeed_once([*cluster.offer("echo", namespace="shop"), *cluster.offer("echo")])
+
+
 @rule("V2")
 async def test_a_lone_empty_result_keeps_its_encoding(start_cluster: StartCluster) -> None:
     async with start_cluster() as cluster:

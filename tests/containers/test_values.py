@@ -120,8 +120,8 @@ def test_pods_can_be_customized(section: str, kind: str) -> None:
     [
         ({"args": ["mail:app"]}, ["--grace=600s"], True),
         ({"args": ["mail:app"], "schedules": {"register": False}}, ["--grace=600s"], False),
-        ({"args": ["--shell"]}, ["--grace=600s"], False),
-        ({"args": ["--http=http://web/jobs"]}, ["--grace=600s"], False),
+        ({"args": ["--shell", "--queue=shell"]}, ["--grace=600s"], False),
+        ({"args": ["--http=http://web/jobs", "--queue=web"]}, ["--grace=600s"], False),
         ({"command": ["python", "manage.py", "raftsched_worker"]}, ["--grace=600s"], True),
         ({"command": ["/app/mail"]}, [], False),
         ({"command": ["/app/mail"], "schedules": {"command": ["/app/register"]}}, [], True),
@@ -153,7 +153,7 @@ def test_the_application_registers_schedules_without_a_mounted_secret() -> None:
         ({}, (), "application"),
         ({}, ("--is-upgrade",), "worker"),
         (PLAINTEXT | {"existingSecret": "mine"}, (), "worker"),
-        ({"workers": {"args": ["--shell"]}}, (), "worker"),
+        ({"workers": {"args": ["--shell", "--queue=shell"]}}, (), "worker"),
         ({"workers": {"token": {"role": "application"}}}, ("--is-upgrade",), "application"),
     ],
 )

@@ -86,7 +86,7 @@ class Shop:
         self.call("POST", "workflows:ensure", name=name, nodes=nodes)
 
     def start_worker(self, name: str, *options: str, queues: tuple[str, ...] = QUEUES) -> None:
-        self.cluster.start_worker(name, *options, *(f"--queue={queue}" for queue in queues))
+        self.cluster.start_worker(name, "--namespace=*", *options, *(f"--queue={queue}" for queue in queues))
 
 
 @contextmanager

@@ -133,6 +133,8 @@ class Settings:
     has_alerts: bool = False
     # Whether jobs use two namespaces, and workers get tokens for one of them. This implies at least two workers.
     has_namespaces: bool = False
+    # Whether those workers name their namespace instead.
+    names_namespaces: bool = False
     # Whether a worker that gets such a token only reconnects, and keeps its session, instead of restarting.
     keeps_sessions: bool = False
     # The range of seconds between two linearizable reads on each node. With None, only clients read.
@@ -181,6 +183,7 @@ class Settings:
             verify_every_ms=rng.choice((0, 0, 25_000)),
             read_pause_s=(0.0, 6.0),
             has_namespaces=rng.random() < 0.4 and seed % 20 != 19 and not corrected,
+            names_namespaces=seed % 3 == 0,
             favoured=("_create_due",) if rng.random() < 0.3 and seed % 20 != 19 else (),
         )
 
@@ -359,7 +362,13 @@ class Simulation:
             self._on_call.start()
             self._access_admin.start()
         if self.settings.has_namespaces:
-            admin = NamespaceAdmin(self.nodes, self.timeline, self._rng("teams"), self.settings.keeps_sessions)
+            admin = NamespaceAdmin(
+                self.nodes,
+                self.timeline,
+                self._rng("teams"),
+                self.settings.keeps_sessions,
+                self.settings.names_namespaces,
+            )
             admin.start(self.workers, self.settings.fault_s / 2)
         if self._upgrades:
             self._upgrades.start()

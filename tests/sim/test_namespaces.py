@@ -1,4 +1,4 @@
-"""Workers with a token for one namespace, and lone jobs that are leased by the entry that creates them."""
+"""Workers that serve one namespace, and lone jobs that are leased by the entry that creates them."""
 
 from dataclasses import replace
 from unittest import mock
@@ -15,8 +15,10 @@ from tests.sim.world.timeline import Violation
 SETTINGS = Settings(fault_s=12.0, plan=FaultPlan(groups=()), client_pause_s=(0.1, 0.8), has_namespaces=True)
 
 
-def test_restricted_workers_run_all_of_a_backlog() -> None:
-    outcome = simulate(4, settings=replace(SETTINGS, fault_s=4.0, has_bursts=True, favoured=("_create_burst",)))
+@pytest.mark.parametrize("is_named", [False, True])
+def test_restricted_workers_run_all_of_a_backlog(is_named: bool) -> None:
+    settings = replace(SETTINGS, names_namespaces=is_named)
+    outcome = simulate(4, settings=replace(settings, fault_s=4.0, has_bursts=True, favoured=("_create_burst",)))
     assert "confined 0," not in outcome.summary
 
 
@@ -32,8 +34,9 @@ def test_a_lease_of_another_namespace_is_noticed() -> None:
 
 
 @pytest.mark.soak
-def test_workers_keep_their_sessions_when_they_get_a_token() -> None:
-    settings = replace(SETTINGS, plan=FaultPlan(), keeps_sessions=True)
+@pytest.mark.parametrize("is_named", [False, True])
+def test_workers_keep_their_sessions_when_they_get_a_namespace(is_named: bool) -> None:
+    settings = replace(SETTINGS, plan=FaultPlan(), keeps_sessions=True, names_namespaces=is_named)
     restrict = WorkerGroups.restrict_joined
     with mock.patch.object(WorkerGroups, "restrict_joined", autospec=True, side_effect=restrict) as restricted:
         for seed in range(1, 3):

@@ -47,6 +47,6 @@ def test_a_fork_of_the_shell_worker_has_one_thread() -> None:
         async def serve(*_):
             print(threads_in_a_fork())
         Worker._serve = serve
-        main(["worker", "--shell"])
+        main(["worker", "--shell", "--queue=shell"])
     """
     assert last_line_of(script) == b"1"

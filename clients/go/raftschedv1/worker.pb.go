@@ -986,8 +986,8 @@ type Hello struct {
 	// revoke no lease, and are answered with Renewed.unlisted.
 	IsStandby bool `protobuf:"varint,24,opt,name=is_standby,json=isStandby,proto3" json:"is_standby,omitempty"`
 	// The namespace whose executions the session is leased, or "*" for all that the token allows. Empty means "*". Send
-	// "default" if the application names none: a token for one namespace, and any host's token, then decides instead. Any
-	// other name that differs from the token's namespace is refused with PERMISSION_DENIED.
+	// "default" if the application names none: a token for one namespace, or a host's token, then decides instead. Any
+	// other name outside the token's namespace is refused with PERMISSION_DENIED.
 	ServedNamespace string `protobuf:"bytes,25,opt,name=served_namespace,json=servedNamespace,proto3" json:"served_namespace,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache

@@ -22,7 +22,10 @@ export interface Config {
   timeoutMs?: number;
 }
 
-/** A client accepts a worker's options too, so that a program can pass one object to both. */
+/**
+ * A client accepts a worker's options too, so that a program can pass one object to both. It refuses `namespace`, which
+ * would not apply to its jobs.
+ */
 const OPTIONS: Shape = {
   nodes: "a list of strings",
   token: "a string",
@@ -39,8 +42,8 @@ const OPTIONS: Shape = {
 const TLS_OPTIONS: Shape<Tls> = { authority: "anything", certificate: "anything", key: "anything" };
 
 /** Checks the options of a client or worker, and returns a plain copy of those for connections. */
-export function checkedConfig(options: Config): Config {
-  checkOptions(options, OPTIONS);
+export function checkedConfig(options: Config, further: Shape = {}): Config {
+  checkOptions(options, { ...OPTIONS, ...further });
   const { nodes, token, tls, caller, timeoutMs } = options;
   if (tls) checkOptions(tls, TLS_OPTIONS, "tls");
   const pems = tls && { authority: tls.authority, certificate: tls.certificate, key: tls.key };

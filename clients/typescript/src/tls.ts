@@ -38,7 +38,7 @@ export function credentialsSource(
   warn: Warn = (text) => process.emitWarning(text),
 ): () => ChannelCredentials {
   const files = VARIABLES.map((variable) => ({ variable, path: process.env[variable] }));
-  if (given || !files.some(({ path }) => path)) {
+  if (given || !usesTls(given)) {
     const fixed = given ? credentialsOf(given) : credentials.createInsecure();
     return () => fixed;
   }
@@ -61,6 +61,11 @@ export function credentialsSource(
     }
     return current;
   };
+}
+
+/** Whether connections are encrypted, by these settings or by the environment's. */
+export function usesTls(given: Tls | undefined): boolean {
+  return Boolean(given) || VARIABLES.some((variable) => process.env[variable]);
 }
 
 function credentialsOf({ authority: ca, key, certificate }: Tls): ChannelCredentials {

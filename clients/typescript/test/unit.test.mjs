@@ -271,7 +271,7 @@ test("a short run timeout limits the wait of a lease that is not the next", (con
   let nowMs = 0;
   context.mock.method(performance, "now", () => nowMs);
   const batch = { executionIds: [1n, 2n], kinds: [{}, { runTimeoutMs: 800n }], kindIndexes: [0, 1] };
-  const leases = new Leases(1, new Prefetch(), () => {});
+  const leases = new Leases(1, "", new Prefetch(), () => {});
   leases.onBatch(new Batch(toBinary(LeaseBatchSchema, create(LeaseBatchSchema, batch))));
   nowMs = 79;
   assert.equal(leases.isStalled, false);
@@ -290,7 +290,7 @@ test("a flood of failures is summarized, but a new kind is logged", () => {
 test("outcomes in shared memory are reported under ids of any size, and failures only while they fit", () => {
   const ids = [2n ** 32n - 1n, 2n ** 32n, 7n, 2n ** 64n - 1n, 8n, 9n];
   const [posted, sent] = [[], []];
-  const leases = new Leases(1, new Prefetch(), (message) => posted.push(message));
+  const leases = new Leases(1, "", new Prefetch(), (message) => posted.push(message));
   leases.onBatch(new Batch(toBinary(LeaseBatchSchema, create(LeaseBatchSchema, { executionIds: ids, kinds: [{}] }))));
   const states = new LeaseStates(ids.length, posted[0].states);
   for (const [index, executionId] of ids.entries()) {

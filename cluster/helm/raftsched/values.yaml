@@ -69,7 +69,8 @@ workers:
   # The image with your handlers, built FROM the nodes' image. Default: the nodes' image.
   image: ""
   replicas: 2
-  # The queues and the raftsched namespace that the workers may serve. An empty namespace means all namespaces.
+  # The queues and the raftsched namespace that the workers may serve. With an empty namespace, the token allows all,
+  # and the workers serve the one that they name, or else "default".
   token:
     queues: ["*"]
     namespace: ""

@@ -64,7 +64,7 @@ def _demand(machine: MachineViews, now_s: float, group: Group) -> _Demand:
         return _Demand({}, has_ready=False)
     queues, handlers = [*filter(machine.ready_by_queue.get, group.queues)], group.handlers
     priorities = {one: found for one in queues if (found := machine.highest_priority(one, handlers)) is not None}
-    names = (name for queue in queues for name in machine.ready_handlers(queue))
+    names = (name for queue in queues for name in machine.ready_handlers(queue, handlers.namespace))
     leasable = sum(machine.leasable(queue, handlers) for queue in priorities)
     return _Demand(priorities, leasable > 0 or any(name in handlers for name in names), leasable)
 

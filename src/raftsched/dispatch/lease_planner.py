@@ -459,7 +459,8 @@ class LeasePlanner:
         """Whether one of the group's queues has ready executions for its handlers, but none that is leasable."""
         machine, handlers = self._machine, group.handlers
         return any(
-            not machine.leasable(queue, handlers) and any(map(handlers.__contains__, machine.ready_handlers(queue)))
+            not machine.leasable(queue, handlers)
+            and any(map(handlers.__contains__, machine.ready_handlers(queue, handlers.namespace)))
             for queue in filter(machine.ready_by_queue.get, group.queues)
         )
 

@@ -209,7 +209,7 @@ class Placement:
             if machine.suspects_for(queue, own):
                 # Whether a worker may take a suspect does not follow from its slots.
                 return set(), set()
-            needed = {*filter(own.__contains__, machine.ready_handlers(queue)), *work.new_handlers}
+            needed = {*filter(own.__contains__, machine.ready_handlers(queue, own.namespace)), *work.new_handlers}
             all_needed |= needed
             by_queue.append(set())
             for handlers in machine.worker_groups_of(queue):

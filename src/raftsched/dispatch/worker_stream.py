@@ -215,6 +215,8 @@ class WorkerStream:
         self.worker = ""
         # The worker's grant if it is restricted to a namespace or to certain queues, and None otherwise.
         self._grant: Grant | None = None
+        # The namespace that the worker serves, or "" for all.
+        self._namespace = ""
 
     @property
     def uses_exchanges(self) -> bool:
@@ -261,15 +263,15 @@ class WorkerStream:
     ) -> bool:
         """Handles the first message, which opens or joins a session.
 
-        Returns False, and ends the stream, if the session to join is not open, or `grant` does not cover it. A session
-        without a namespace that was opened by `adopts_until_ms` is first restricted to the namespace of `grant`, and
-        keeps its leases.
+        Returns False, and ends the stream, if the session to join is not open, has another namespace, or has queues
+        that `grant` does not cover. A session without a namespace is first restricted to the worker's, and keeps its
+        leases. A grant for one namespace may do that only to a session that was opened by `adopts_until_ms`.
         """
         self._grant = grant if grant is not None and grants.is_confined(grant) else None
         if message.WhichOneof("message") != "hello":
             raise ProtocolViolation("the first message of a stream must be hello", field="hello")
         hello = message.hello
-        self.worker = hello.worker
+        self.worker, self._namespace = hello.worker, grants.served_namespace(hello.served_namespace, grant)
         if hello.cluster_id not in ("", self._settings.cluster_id):
             raise WrongCluster(field="hello.cluster_id", this_cluster=self._settings.cluster_id)
         if hello.session:
@@ -330,31 +332,35 @@ class WorkerStream:
         return row is not None and set(row.queues) == set(hello.queues) and self._may_join(hello.session, hello.queues)
 
     def _may_join(self, session: int, queues: Sequence[str]) -> bool:
-        """Whether this stream's grant covers the namespace and the queues of an existing session.
+        """Whether an existing session has this stream's namespace, and only queues that its grant covers.
 
         The grant need not be the one that opened the session, so a worker keeps its session when its access token is
         rotated.
         """
+        if self._namespace and self._namespace != self._core.machine.handlers_of(session).namespace:
+            return False
+        return self._covers_queues(session, queues)
+
+    def _covers_queues(self, session: int, queues: Sequence[str]) -> bool:
         if (grant := self._grant) is None:
             return True
-        has_namespace = grant.namespace in ("", self._core.machine.handlers_of(session).namespace)
-        return has_namespace and self._covers_queues(grant, session, queues)
-
-    def _covers_queues(self, grant: Grant, session: int, queues: Sequence[str]) -> bool:
         row = self._core.machine.sessions.get(session)
         # The queues that the Hello names need no check here, because api/access/guard.py has already checked them.
         return row is not None and all(queue in queues or grants.allows_queue(grant, queue) for queue in row.queues)
 
     async def _adopt(self, session: int, queues: Sequence[str], until_ms: float) -> None:
-        """Restricts a session that has no namespace to that of this stream's grant."""
-        if (grant := self._grant) is None or not grant.namespace:
-            return
+        """Restricts a session that has no namespace to that of this stream.
+
+        Such a session was opened without a token, or by a node that ignores `Hello.served_namespace`.
+        """
         machine = self._core.machine
-        if (row := machine.sessions.get(session)) is None or row.opened_ms > until_ms:
+        if not self._namespace or (row := machine.sessions.get(session)) is None:
             return
-        if machine.handlers_of(session).namespace or not self._covers_queues(grant, session, queues):
+        if self._grant is not None and self._grant.namespace and row.opened_ms > until_ms:
             return
-        restrict = command_pb2.RestrictSession(session=session, namespace=grant.namespace)
+        if machine.handlers_of(session).namespace or not self._covers_queues(session, queues):
+            return
+        restrict = command_pb2.RestrictSession(session=session, namespace=self._namespace)
         if isinstance(result := await self._core.submit(command_pb2.Command(restrict_session=restrict)), Rejected):
             raise result.error
 
@@ -371,11 +377,9 @@ class WorkerStream:
 
     async def _open_session(self, hello: worker_pb2.Hello) -> int:
         open_session = command_pb2.OpenSession(
-            worker=hello.worker, queues=hello.queues, ttl_ms=self._settings.session_ttl_ms
+            worker=hello.worker, queues=hello.queues, ttl_ms=self._settings.session_ttl_ms, namespace=self._namespace
         )
         open_session.claims_starts, open_session.run_grace_ms = hello.claims_starts, hello.run_grace_ms
-        if self._grant is not None:
-            open_session.namespace = self._grant.namespace
         async with self._hub.admission:
             result = await self._core.submit(command_pb2.Command(open_session=open_session))
         if isinstance(result, Rejected):

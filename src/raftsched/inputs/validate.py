@@ -180,6 +180,8 @@ def check_hello(hello: worker_pb2.Hello) -> None:
             )
         for number, handler in enumerate(hello.handlers):
             check_handler(handler, f"hello.handlers[{number}]")
+        if hello.served_namespace not in ("", "*"):
+            check_namespace(hello.served_namespace, "hello.served_namespace")
         if hello.HasField("slot_pool"):
             _check_slot_pool(hello.slot_pool)
     except InvalidField as error:

@@ -8,7 +8,7 @@ import math
 from typing import NamedTuple
 
 from raftsched.model.alerts import ms_of
-from raftsched.model.errors import InvalidField
+from raftsched.model.errors import InvalidField, PermissionDenied
 from raftsched.model.limits import DAY_MS
 from raftsched.v1.access_pb2 import (
     ROLE_ADMIN,
@@ -22,7 +22,7 @@ from raftsched.v1.access_pb2 import (
     Role,
 )
 
-# The wildcard in a grant's queues, and in the name of a grant for persons.
+# The wildcard in a grant's queues, in the name of a grant for persons, and for the namespace that a worker serves.
 ANY = "*"
 GRANTS_MAX = 10_000
 NAME_MAX_LENGTH = 200
@@ -87,6 +87,19 @@ def allows_queue(grant: Grant, queue: str) -> bool:
 def is_confined(grant: Grant) -> bool:
     """Whether the grant is restricted to one namespace or to certain queues."""
     return bool(grant.namespace) or ANY not in grant.queues
+
+
+def served_namespace(named: str, grant: Grant | None) -> str:
+    """Returns the namespace that a worker serves, or "" for all. `named` is its `Hello.served_namespace`.
+
+    Raises PermissionDenied for a namespace outside the grant. That holds in every access mode.
+    """
+    if grant is not None and grant.namespace:
+        if named not in ("", ANY, "default", grant.namespace):
+            raise PermissionDenied(f"{grant.name} has a role only in the namespace {grant.namespace}, not in {named}.")
+        return grant.namespace
+    follows_token = named == "default" and grant is not None and grant.role == ROLE_HOST
+    return "" if named == ANY or follows_token else named
 
 
 def end_ms(grant: Grant) -> float:

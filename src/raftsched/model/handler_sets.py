@@ -75,8 +75,10 @@ class UnservedReason(Enum):
     """The reason why no worker of a queue can run an execution: the queue has no workers, or none that is suitable."""
 
     WORKER = auto()
-    # The queue has workers, but their tokens restrict all of them to other namespaces.
+    # The queue has workers, but all of them serve other namespaces.
     NAMESPACE = auto()
+    # Some workers serve the namespace, but only those of other namespaces have the handler.
+    NAMESPACE_OF_HANDLER = auto()
     HANDLER = auto()
     LARGE_PAYLOAD = auto()
 
@@ -93,15 +95,27 @@ def unserved_reason(
     if not (serving := [group for group in worker_groups if not namespace or group.serves(namespace)]):
         return UnservedReason.NAMESPACE
     if not (able := [group for group in serving if not handler or handler in group]):
-        return UnservedReason.HANDLER
+        is_elsewhere = any(handler in group for group in worker_groups)
+        return UnservedReason.NAMESPACE_OF_HANDLER if is_elsewhere else UnservedReason.HANDLER
     return UnservedReason.LARGE_PAYLOAD if is_large and not any(group.takes_large for group in able) else None
+
+
+def namespace_remedy(namespace: str) -> str:
+    """Says how a namespace gets a worker, without an initial capital or a full stop."""
+    return (
+        f"start a worker that names the namespace {namespace}, as with `--namespace {namespace}`, or has a token for"
+        " it; a worker with the namespace `*` serves all"
+    )
 
 
 def describe_unserved(reason: UnservedReason, queue: str, handler: str, namespace: str) -> str:
     """Describes the reason as a sentence, without an initial capital or a full stop."""
     return {
         UnservedReason.WORKER: f"no worker serves the queue {queue}",
-        UnservedReason.NAMESPACE: f"no worker of the queue {queue} has a token for the namespace {namespace}",
+        UnservedReason.NAMESPACE: f"no worker of the queue {queue} serves the namespace {namespace}",
+        UnservedReason.NAMESPACE_OF_HANDLER: (
+            f"no worker of the queue {queue} with the handler {handler} serves the namespace {namespace}"
+        ),
         UnservedReason.HANDLER: f"no worker of the queue {queue} has the handler {handler}",
         UnservedReason.LARGE_PAYLOAD: f"no worker of the queue {queue} accepts payloads above 256 KiB for {handler}",
     }[reason]

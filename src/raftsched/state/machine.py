@@ -418,16 +418,13 @@ class Machine:
         """Returns the oldest ready execution of a key and priority if others wait behind it, or 0. Thread-safe."""
         return self._context.ready.key_queues.first_before_blocked(LOWEST_RANK - priority, concurrency_key)
 
-    def ready_handlers(self, queue: str) -> Collection[str]:
-        """Returns the handlers that have ready executions in a queue. Thread-safe."""
-        return self._context.ready.handlers(queue)
+    def ready_handlers(self, queue: str, namespace: str = "") -> Collection[str]:
+        """Returns the handlers that have ready executions in a queue; see `ReadyQueue.handlers`. Thread-safe."""
+        return self._context.ready.handlers(queue, namespace)
 
-    def ready_by_namespace(self, queue: str, handler: str) -> Mapping[tuple[int, int], int]:
-        """Counts a handler's ready executions in a queue by namespace. Thread-safe.
-
-        Each key is the (kind, id) of an interned name, which `read_namespace` converts to the namespace.
-        """
-        return self._context.ready.by_namespace(queue, handler)
+    def ready_by_namespace(self, queue: str) -> Mapping[tuple[str, int], int]:
+        """Counts a queue's ready executions by their handler and the id of their namespace. Thread-safe."""
+        return self._context.ready.by_namespace(queue)
 
     def ready_large(self, queue: str) -> list[tuple[str, str, int]]:
         """Returns (handler, namespace, count) for the large payloads that a worker could not accept. Thread-safe."""

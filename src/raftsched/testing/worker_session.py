@@ -35,7 +35,8 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 def has_ready(node: LocalNode, worker: App) -> bool:
     """Whether the worker's queues have ready executions, and the worker is not paused.
 
-    The worker may still get none: they may be throttled by a limit, or need handlers that it lacks.
+    The worker may still get none: they may be throttled by a limit, need handlers that it lacks, or be in another
+    namespace.
     """
     return worker.concurrency > 0 and any(node.core.machine.ready_by_queue.get(queue) for queue in worker.queues)
 
@@ -100,6 +101,7 @@ class WorkerSession:
         hello = worker_pb2.Hello(
             worker=worker.name, queues=worker.queues, handlers=WorkerInternals(worker).handlers.hello_names
         )
+        hello.served_namespace = worker.served_namespace
         hello.accepts_large_payloads = hello.claims_starts = True
         check_hello(hello)
         self._node.core.skips_deferred_work = True

@@ -10,6 +10,7 @@ log goes to stderr.
 | Variable | Sets | Default |
 |---|---|---|
 | QUEUE | the queue | conformance |
+| NAMESPACE | the namespace to serve | the SDK's |
 | SLOTS | the concurrency; 0 leaves it to the SDK | 4 |
 | GRACE_MS | the grace period | 60000 |
 | STUCK_AFTER_MS | the time after which a stopped handler counts as stuck | the SDK's |

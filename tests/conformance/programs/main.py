@@ -364,7 +364,7 @@ def worker(*_unused: str) -> None:
         options["concurrency"] = slots
     if "STUCK_AFTER_MS" in os.environ:
         options["stuck_after"] = int(os.environ["STUCK_AFTER_MS"]) / 1000
-    app = Worker(queues=[QUEUE], **options)
+    app = Worker(queues=[QUEUE], namespace=os.environ.get("NAMESPACE", "default"), **options)
 
     @handler
     async def register(_context: Context, _payload: bytes) -> str:

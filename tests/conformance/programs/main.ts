@@ -159,6 +159,7 @@ async function write({ parts, gate, last, then, blocks }: Writing, execution: Ex
 function worker(): Worker {
   const app = new Worker({
     queues: [queue],
+    namespace: process.env.NAMESPACE,
     concurrency: Number(process.env.SLOTS ?? 4) || undefined,
     graceMs: Number(process.env.GRACE_MS ?? 60_000),
     stuckAfterMs: Number(process.env.STUCK_AFTER_MS) || undefined,

@@ -1,4 +1,4 @@
-"""A simulated admin who gives running workers access tokens that restrict them to one namespace."""
+"""A simulated admin who restricts running workers to one namespace, by an access token or by their own setting."""
 
 import random
 from collections.abc import Sequence
@@ -21,14 +21,23 @@ _BACKLOG = 3
 class NamespaceAdmin:
     """Grants the tokens, so that every namespace keeps a worker with all handlers.
 
-    A token has the form WORKER@NAMESPACE, and also serves as the worker's name.
+    A token has the form WORKER@NAMESPACE, and also serves as the worker's name. A worker that names its namespace
+    instead has a name of the same form.
     """
 
-    def __init__(self, nodes: Sequence[SimNode], timeline: Timeline, rng: random.Random, keeps_sessions: bool) -> None:
+    def __init__(
+        self,
+        nodes: Sequence[SimNode],
+        timeline: Timeline,
+        rng: random.Random,
+        keeps_sessions: bool,
+        names_namespaces: bool,
+    ) -> None:
         self._keeps_sessions = keeps_sessions
         self._nodes = nodes
         self._timeline = timeline
         self._rng = rng
+        self._names_namespaces = names_namespaces
 
     def start(self, workers: Sequence[SimWorker], within_s: float) -> None:
         """Schedules the grants, which needs two workers.
@@ -54,6 +63,11 @@ class NamespaceAdmin:
         """Requests the grant until it is confirmed, which needs a leader."""
         if worker.token:
             return
+        if self._names_namespaces:
+            self._timeline.note("names a namespace", worker.number, token)
+            worker.namespace = token.partition("@")[2]
+            self._apply(worker)
+            return
         self._timeline.after(_ASK_AGAIN_US, partial(self._ask, worker, token))
         if (node := self._rng.choice(self._nodes)).is_responsive:
             name, _, namespace = token.partition("@")
@@ -67,6 +81,9 @@ class NamespaceAdmin:
             return
         self._timeline.note("gets a token", worker.number, token)
         worker.token = token
+        self._apply(worker)
+
+    def _apply(self, worker: SimWorker) -> None:
         if self._keeps_sessions:
             worker.reconnect()
         elif worker.is_up:

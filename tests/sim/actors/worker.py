@@ -71,6 +71,8 @@ class SimWorker:
         self.makes_rare_calls = False
         # The access token, if any. See namespace_admin.py.
         self.token = ""
+        # The namespace that the worker names instead of having a token for it.
+        self.namespace = ""
         self.life = 0
         self._nodes = nodes
         self._timeline = timeline
@@ -221,7 +223,8 @@ class SimWorker:
         if not self.session:
             self._opening = stream
             self._opened_us = self._timeline.now_us
-        hello = worker_pb2.Hello(worker=self.token or f"w{self.number}", session=self.session, queues=[QUEUE])
+        name = self.token or f"w{self.number}@{self.namespace}".removesuffix("@")
+        hello = worker_pb2.Hello(worker=name, session=self.session, queues=[QUEUE], served_namespace=self.namespace)
         if self.makes_rare_calls and self.session and node.number % 2 and not self.token:
             # Such a session's queues change with its streams.
             hello.queues.append("spare")

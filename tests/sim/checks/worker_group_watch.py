@@ -57,7 +57,7 @@ class WorkerGroupWatch:
         settings = context.catalog.profile(profile).message
         if settings.handler not in context.worker_groups.handlers_of(session):
             raise Violation(f"execution {execution} was leased to a worker without the handler {settings.handler}")
-        # The worker's name contains its token's namespace, so this check does not rely on the stored grant.
+        # The worker's name contains its namespace, so this check does not rely on the stored grant or session.
         if namespace := context.sessions[session].worker.partition("@")[2]:
             self.confined += 1
             if namespace != settings.namespace:

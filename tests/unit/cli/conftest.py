@@ -55,7 +55,9 @@ class CommandLine:
 def cli(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CommandLine]:
     with single_node(tmp_path_factory.mktemp("cluster")) as cluster:
         command = [sys.executable, "-m", "raftsched.cli.main", "worker", "--shell", "--queue", SHELL_QUEUE]
-        cluster.start_worker_program("shell", [*command, "--name", "shell", "--node", cluster.addresses[1]])
+        cluster.start_worker_program(
+            "shell", [*command, "--namespace=*", "--name", "shell", "--node", cluster.addresses[1]]
+        )
         yield CommandLine(cluster.addresses[1])
 
 

@@ -262,7 +262,8 @@ class ScriptedCluster:
         """Adds ready executions, and leases them to any stream with credit."""
         kind.setdefault("max_attempts", 3)
         kind.setdefault("queue", "default")
-        job_kind = worker_pb2.JobKind(namespace="default", handler=handler, **kind)
+        kind.setdefault("namespace", "default")
+        job_kind = worker_pb2.JobKind(handler=handler, **kind)
         added = []
         for execution_id in itertools.islice(self._execution_ids, count):
             entry = Entry(execution_id, job_kind, payload, scheduled_for_ms=1_700_000_000_000 + execution_id)

@@ -76,7 +76,7 @@ class Views:
     def sessions_with(self, _queue: str, _handlers: HandlerSet) -> Sequence[int]:
         return ()
 
-    def ready_handlers(self, _queue: str) -> Sequence[str]:
+    def ready_handlers(self, _queue: str, _namespace: str) -> Sequence[str]:
         return ("h",)
 
     def handlers_of(self, _session: int) -> HandlerSet:

@@ -268,6 +268,7 @@ def test_a_task_is_spawned_into_the_namespace_of_its_parent(app: Worker, cluster
     def nest(depth: int) -> None:
         current_context().spawn([nest.prepare(0)] * depth)
 
+    app.namespace = "*"
     cluster.add_worker(app)
     cluster.client.create("nest", payload={"depth": 1}, namespace="other")
     assert len(cluster.run_until_idle()) == 2

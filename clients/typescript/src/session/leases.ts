@@ -51,6 +51,8 @@ export class Leases {
 
   constructor(
     private readonly concurrency: number,
+    /** Unless it is empty, executions of other namespaces are released (rule W62). */
+    private readonly onlyNamespace: string,
     private readonly prefetch: Prefetch,
     private readonly post: (message: ToHandlers) => void,
   ) {}
@@ -336,7 +338,8 @@ export class Leases {
       this.#abandon(earlier, "LEASE_LOST");
       this.#forget(earlier);
     }
-    if (this.#declined.size && this.#declined.has(`${batch.token}/${key}`)) {
+    const isForeign = this.onlyNamespace && batch.received.kind(lease.index).namespace !== this.onlyNamespace;
+    if (isForeign || (this.#declined.size && this.#declined.has(`${batch.token}/${key}`))) {
       this.#withdraw(lease);
       this.#release(lease);
       return;

@@ -8,6 +8,7 @@ import { Dialer } from "../config.js";
 import { RaftschedError } from "../errors.js";
 import type { Welcome } from "../gen/raftsched/v1/worker_pb.js";
 import { mask } from "../masking.js";
+import { usesTls } from "../tls.js";
 import { MAX_PER_MESSAGE } from "./ack-buffer.js";
 import { noticeSuspension, nowMs } from "./clock.js";
 import { type Demand, planCredit } from "./credit.js";
@@ -84,7 +85,11 @@ export class Session {
     this.#port = port;
     this.#dialer = new Dialer(settings.config, (text) => this.#warn(text));
     this.#watchdog = new Watchdog(settings, liveness, (text) => this.#warn(text));
-    this.#leases = new Leases(settings.concurrency, this.#prefetch, (message) => this.#post(message));
+    const { namespace, config } = settings;
+    // A token or a client certificate may give the worker another namespace than "default".
+    const takesAny = namespace === "*" || (namespace === "default" && (this.#dialer.token() || usesTls(config.tls)));
+    const only = takesAny ? "" : namespace;
+    this.#leases = new Leases(settings.concurrency, only, this.#prefetch, (message) => this.#post(message));
     port.on("message", (message) => this.#onHandlerMessage(message));
   }
 
@@ -219,6 +224,7 @@ export class Session {
       session,
       clusterId,
       handlers,
+      servedNamespace: this.#settings.namespace,
       claimsStarts: true,
       servesOutput: true,
       ...abilities,

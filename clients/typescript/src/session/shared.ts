@@ -21,6 +21,7 @@ export const SHUTDOWN_STEP_TIMEOUT_MS = 2_000;
 export interface Settings {
   config: Config;
   queues: string[];
+  namespace: string;
   handlers: string[];
   concurrency: number;
   name: string;

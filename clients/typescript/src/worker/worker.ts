@@ -15,6 +15,8 @@ import { type TestOptions, testAttempt } from "./testing.js";
 export interface WorkerOptions extends Config {
   /** The queues to take executions from. Default: the queues of its tasks, and "default" for other handlers. */
   queues?: readonly string[];
+  /** The namespace to serve, or "*" for all that the token allows. Default: the token's, or else "default". */
+  namespace?: string;
   /** The maximum number of handlers that run at once. Default: 100. */
   concurrency?: number;
   /** The name in the cluster's status and in attempts. Default: the host name and process id. */
@@ -40,7 +42,7 @@ export class Worker {
   #runs = 0;
 
   constructor(options: WorkerOptions = {}) {
-    const config = checkedConfig(options);
+    const config = checkedConfig(options, { namespace: "a string" });
     const { queues, concurrency = 100, graceMs = 30_000, stuckAfterMs = 60_000, logger = console } = options;
     if (!checkedMs("stuckAfterMs", stuckAfterMs)) throw invalid("stuckAfterMs", "must be above 0");
     for (const level of ["info", "warn"] as const) checkType(`logger.${level}`, logger?.[level], "a function");
@@ -50,6 +52,7 @@ export class Worker {
     this.#handlers = new Handlers(logger);
     this.#settings = {
       config,
+      namespace: options.namespace || "default",
       concurrency,
       name: options.name || `${hostname()}-${process.pid}`,
       graceMs: checkedMs("graceMs", graceMs),

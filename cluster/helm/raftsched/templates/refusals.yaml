@@ -40,6 +40,11 @@
 {{- fail "workers.graceSeconds: give either this value or --grace in workers.args" }}
 {{- end }}
 
+{{- $words := join " " (concat ($workers.command | default list) ($workers.args | default list)) }}
+{{- if and (include "raftsched.isBuiltInWorker" .) (not (regexMatch "(^| )--(queue|handler)[= ]" $words)) }}
+{{- fail "workers.args: --shell needs --queue, and --http needs --queue or --handler" }}
+{{- end }}
+
 {{- if and $workers.autoscaling.enabled (not (or $workers.args $workers.command)) }}
 {{- fail "workers.autoscaling: there are no workers to scale; set workers.args or workers.command" }}
 {{- end }}

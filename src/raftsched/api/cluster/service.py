@@ -344,6 +344,7 @@ def worker_messages(workers: Sequence[WorkerRecord], machine: Machine) -> Iterat
     budget = MAX_HANDLER_BYTES
     for worker in workers:
         message, handlers = _worker(worker), machine.handlers_of(worker.session)
+        message.namespace = handlers.namespace
         if budget > 0 and not handlers.all_but:
             message.handlers.extend(sorted(handlers.names))
             budget -= message.ByteSize()

@@ -15,7 +15,7 @@ from typing import Any
 from raftsched.api.explain.circuits import explain_circuit, strictest_circuit
 from raftsched.api.explain.context import MAX_BLOCKING, ExplainContext, command_with_name, make_explanation, pause_words
 from raftsched.model import suspicion
-from raftsched.model.handler_sets import UnservedReason, describe_unserved, unserved_reason
+from raftsched.model.handler_sets import UnservedReason, describe_unserved, namespace_remedy, unserved_reason
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.phrases import counted
 from raftsched.model.transitions import ExecutionState
@@ -30,9 +30,9 @@ from raftsched.v1.explain_pb2 import Explanation
 # Limits on how much one search reads.
 _MAX_LANES = 200
 _MAX_BLOCKS = 10_000
+# The reasons that are not listed concern the namespace.
 _REMEDIES = {
     UnservedReason.WORKER: ("NO_WORKER", "start a worker for this queue, or correct the job's queue"),
-    UnservedReason.NAMESPACE: ("NO_WORKER", "start a worker with a token for this namespace"),
     UnservedReason.HANDLER: ("NO_HANDLER", "start a worker with this handler, or correct the job's handler"),
     UnservedReason.LARGE_PAYLOAD: ("NO_WORKER", "start a worker with this handler that accepts large payloads"),
 }
@@ -107,7 +107,7 @@ def lasting_obstacles(
     is_large = payload_bytes > SMALL_PAYLOAD_MAX_BYTES
     if lack := unserved_reason(ctx.machine.worker_groups_of(queue), handler, namespace, is_large=is_large):
         summary = f"{because} {describe_unserved(lack, queue, handler, namespace)}"
-        reason, remedy = _REMEDIES[lack]
+        reason, remedy = _REMEDIES.get(lack) or ("NO_WORKER", namespace_remedy(namespace))
         yield make_explanation(reason, summary, remedy, "queue list" if lack is UnservedReason.WORKER else show)
     elif all(row is None or row.draining for row in map(ctx.machine.sessions.get, sessions)):
         yield make_explanation(

@@ -1,28 +1,35 @@
 """Finds the health problems about ready work that no worker can lease.
 
-Either the queue has no worker at all, or none of its workers has the job's handler or may use its namespace. The search
+Either the queue has no worker at all, or none of its workers has the job's handler and serves its namespace. The search
 goes by handler, namespace and worker group (the workers of a queue that have the same handlers).
 """
 
 import shlex
 from collections import Counter
 from collections.abc import Collection, Sequence
-from itertools import islice
 from typing import NamedTuple
 
 from raftsched.api.explain.context import command_with_name
 from raftsched.api.health.problems import first_few, problem
-from raftsched.model.handler_sets import HandlerSet, UnservedReason, describe_unserved, unserved_reason
+from raftsched.model.handler_sets import (
+    HandlerSet,
+    UnservedReason,
+    describe_unserved,
+    namespace_remedy,
+    unserved_reason,
+)
 from raftsched.model.phrases import counted
 from raftsched.state.machine import Machine
 from raftsched.state.memory.catalog import read_namespace
 from raftsched.state.queries.backlogs import QueueFigures
+from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.v1.cluster_pb2 import HealthProblem
 
-# The budget of one search. Each queue and namespace costs one unit, and so does each comparison of a handler with a
-# worker group.
+# The budget of one search. Each queue costs one unit, and so does each comparison of a handler with a worker group.
 MAX_WORK = 200_000
+
+_OF_NAMESPACES = (UnservedReason.NAMESPACE, UnservedReason.NAMESPACE_OF_HANDLER)
 
 
 class _Missing(NamedTuple):
@@ -43,29 +50,25 @@ class _Search:
         self._view = view
         self._machine = machine
 
-    def check_handler(self, queue: str, handler: str, worker_groups: Sequence[HandlerSet]) -> None:
-        for group in worker_groups:
-            self.work += 1
-            if handler in group and not group.namespace:
+    def check_handlers(self, queue: str, worker_groups: Sequence[HandlerSet]) -> None:
+        for (handler, number), count in sorted(self._machine.ready_by_namespace(queue).items()):
+            if self.work > MAX_WORK:
                 return
-        for namespace, count in self._by_namespace(queue, handler, worker_groups):
-            self.work += len(worker_groups)
-            if lack := unserved_reason(worker_groups, handler, namespace):
-                missing = _Missing(lack, queue, handler if lack is UnservedReason.HANDLER else "", namespace)
-                self.counts[missing] += count
+            namespace = read_namespace(self._view, (keys.NAMESPACE, number))
+            for group in worker_groups:
+                self.work += 1
+                if group.takes(handler, namespace):
+                    break
+            else:
+                if lack := unserved_reason(worker_groups, handler, namespace):
+                    lacked = "" if lack is UnservedReason.NAMESPACE else handler
+                    self.counts[_Missing(lack, queue, lacked, namespace if lack in _OF_NAMESPACES else "")] += count
 
     def check_large(self, queue: str, worker_groups: Sequence[HandlerSet]) -> None:
         for handler, namespace, count in self._machine.ready_large(queue):
             self.work += len(worker_groups)
             if unserved_reason(worker_groups, handler, namespace, is_large=True) is UnservedReason.LARGE_PAYLOAD:
                 self.counts[_Missing(UnservedReason.LARGE_PAYLOAD, queue, handler, "")] += count
-
-    def _by_namespace(self, queue: str, handler: str, worker_groups: Sequence[HandlerSet]) -> list[tuple[str, int]]:
-        counts = self._machine.ready_by_namespace(queue, handler)
-        if not any(group.namespace for group in worker_groups):
-            return [("", sum(counts.values()))]
-        self.work += len(counts)
-        return sorted((read_namespace(self._view, name), count) for name, count in islice(counts.items(), MAX_WORK))
 
 
 def unserved_problems(
@@ -87,9 +90,7 @@ def unserved_problems(
             queues.append(queue)
             continue
         search.check_large(queue, worker_groups)
-        for handler in sorted(machine.ready_handlers(queue)):
-            if search.work <= MAX_WORK:
-                search.check_handler(queue, handler, worker_groups)
+        search.check_handlers(queue, worker_groups)
 
     def no_worker(queue: str) -> HealthProblem:
         stats = figures.stats(queue)
@@ -107,18 +108,16 @@ def unserved_problems(
         # by handler or namespace, so more runs may lack a worker than the ready ones counted here.
         summary = _summary(one, f"at least {runs}" if one.queue in figures.backlogs else runs)
         show = command_with_name("queue workers", one.queue)
-        if one.lack is UnservedReason.NAMESPACE:
-            return problem(
-                "NO_WORKER", summary, "Start a worker with a token for this namespace.", show, queue=one.queue
-            )
+        if one.lack in _OF_NAMESPACES:
+            return problem("NO_WORKER", summary, _sentence(namespace_remedy(one.namespace)), show, queue=one.queue)
         if one.lack is UnservedReason.LARGE_PAYLOAD:
             return problem("NO_WORKER", summary, "Start a worker that accepts large payloads.", show, queue=one.queue)
         remedy = "Start a worker with this handler, or correct the jobs' handler."
         return problem("NO_HANDLER", summary, remedy, show, queue=one.queue, handler=one.handler)
 
     namespaces, handlers, large = (
-        [one for one in search.counts if one.lack is lack]
-        for lack in (UnservedReason.NAMESPACE, UnservedReason.HANDLER, UnservedReason.LARGE_PAYLOAD)
+        [one for one in search.counts if one.lack in lacks]
+        for lacks in (_OF_NAMESPACES, [UnservedReason.HANDLER], [UnservedReason.LARGE_PAYLOAD])
     )
     return [
         *first_few(queues, no_worker, "queues without a worker", "queue list --busy"),
@@ -129,5 +128,8 @@ def unserved_problems(
 
 
 def _summary(one: _Missing, amount: str) -> str:
-    words = describe_unserved(*one) + (f" for the namespace {one.namespace}" if one.handler and one.namespace else "")
-    return f"{words[0].upper()}{words[1:]}, which has {amount} waiting."
+    return _sentence(f"{describe_unserved(*one)}, which has {amount} waiting")
+
+
+def _sentence(words: str) -> str:
+    return f"{words[0].upper()}{words[1:]}."

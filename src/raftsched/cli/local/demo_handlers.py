@@ -4,11 +4,18 @@ import os
 from pathlib import Path
 
 from raftsched.cli.local import demo_record
-from raftsched.cli.local.demo_jobs import DOOMED_HANDLER, FLAKY_FAILURES, FLAKY_HANDLER, ONCE_HANDLER, TICK_HANDLER
+from raftsched.cli.local.demo_jobs import (
+    DOOMED_HANDLER,
+    FLAKY_FAILURES,
+    FLAKY_HANDLER,
+    NAMESPACE,
+    ONCE_HANDLER,
+    TICK_HANDLER,
+)
 from raftsched.client import App, Context
 
 # The demo gives the real addresses on the command line.
-app = App(["127.0.0.1:7101"])
+app = App(["127.0.0.1:7101"], namespace=NAMESPACE)
 
 
 @app.handler(ONCE_HANDLER)

@@ -192,7 +192,7 @@ def _start(cluster: ProcessCluster, application: str | None, reload: bool, shell
     if application:
         cluster.start_worker("worker", [application, "--name", "dev", *(["--reload"] if reload else [])])
     if shell:
-        cluster.start_worker("shell worker", ["--shell", "--name", "dev-shell", "--queue", "shell"])
+        cluster.start_worker("shell worker", ["--shell", "--name", "dev-shell", "--queue", "shell", "--namespace", "*"])
     for worker in cluster.workers:
         click.echo(f"{worker.name}   process {worker.pid}   log {worker.log_path}")
     if urls := cluster.http_urls():
@@ -203,5 +203,5 @@ def _start(cluster: ProcessCluster, application: str | None, reload: bool, shell
         variables = f"export RAFTSCHED_NODES='{' '.join(cluster.addresses.values())}'"
     click.echo(f"the cluster is up; node {cluster.leader()} leads. For other terminals:\n\n  {variables}\n")
     if not cluster.workers:
-        click.echo("no worker runs yet: raftsched worker module:app, or raftsched worker --shell\n")
+        click.echo("no worker runs yet: raftsched worker module:app, or raftsched worker --shell --queue shell\n")
     click.echo("Ctrl-C stops everything")

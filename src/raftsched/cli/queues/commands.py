@@ -103,7 +103,7 @@ def workers(connection: Connection, name: str | None, limit: int) -> None:
     Examples:
       raftsched queue workers mail
     """
-    columns = ("session", "worker", "state", "leased", "queues", "handlers")
+    columns = ("session", "worker", "state", "leased", "namespace", "queues", "handlers")
     with connection.client() as client:
         found = client.workers(queue=name or "", linearizable=True)
         print_list(connection, "workers", found, limit, table(columns, _worker_row, empty="no workers found"))
@@ -142,7 +142,7 @@ def _worker_row(worker: WorkerStatus) -> tuple[Any, ...]:
         state = f"ejected for {shortened(', '.join(worker.ejected_handlers))}"
     if worker.absent_since:
         state = f"absent since {local_time(worker.absent_since)}"
-    return worker.session, worker.name, state, worker.leased, worker.queues, handlers
+    return worker.session, worker.name, state, worker.leased, worker.namespace or "*", worker.queues, handlers
 
 
 def _state(found: Queue) -> str:

@@ -13,7 +13,8 @@ import click
 from raftsched.cli.connection import Connection, chosen_connection
 from raftsched.cli.connection_options import node_option
 from raftsched.cli.parsing.input_warnings import exposed_secret
-from raftsched.cli.parsing.values import DURATION, HomePath, Keyword, WholeNumber
+from raftsched.cli.parsing.scope import OneValue
+from raftsched.cli.parsing.values import DURATION, NON_EMPTY, HomePath, Keyword, WholeNumber
 from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
 from raftsched.cli.worker.background_drain import continue_in_child
 from raftsched.cli.worker.bounded_exit import bounded_exit
@@ -85,7 +86,10 @@ def _memory_limit(_context: click.Context, _option: click.Parameter, size: str |
     help=f"Post each execution to this URL. If it holds a secret, leave it out and set {_URL_VARIABLE}.",
 )
 @click.option(
-    "--handler", "handlers", multiple=True, help="With --http: a handler to serve; repeat for several.  [default: all]"
+    "--handler",
+    "handlers",
+    multiple=True,
+    help="With --http: a handler to serve; repeat for several.  [default: all of --queue]",
 )
 @click.option(
     "--http-header",
@@ -103,7 +107,17 @@ def _memory_limit(_context: click.Context, _option: click.Parameter, size: str |
 )
 @node_option
 @click.option(
-    "--queue", "queues", multiple=True, help="A queue to serve; repeat for several.  [default: the application's]"
+    "--queue",
+    "queues",
+    multiple=True,
+    help="A queue to serve; repeat for several. --shell needs it, and so does --http without --handler.  [default: the "
+    "application's]",
+)
+@click.option(
+    "--namespace",
+    cls=OneValue,
+    type=NON_EMPTY,
+    help="The namespace to serve, or '*' for all.  [default: the application's, else the token's, else default]",
 )
 @click.option(
     "--concurrency",
@@ -156,6 +170,7 @@ def worker(
     timeout_ms: int | None,
     nodes: tuple[str, ...],
     queues: tuple[str, ...],
+    namespace: str | None,
     concurrency: int | None,
     name: str,
     grace_ms: int | None,
@@ -192,6 +207,7 @@ def worker(
       raftsched worker mail:app --reload
       raftsched worker mail:app --register-schedules
       raftsched worker mail:app --node 10.0.0.1:7100 --node 10.0.0.2:7100 --queue mail --concurrency 500
+      raftsched worker mail:app --namespace staging
       raftsched worker --shell --queue shell
       raftsched worker --http http://localhost:8000/jobs --queue web
 
@@ -216,6 +232,18 @@ def worker(
             raise Failure(f"--shell {system.NEEDS_POSIX}", exit_code=USAGE)
         if stuck_after_ms == 0:
             raise Failure("--stuck-after must be longer than 0s", exit_code=USAGE)
+        if shell and not queues:
+            raise Failure(
+                "--shell needs --queue, because whoever may send jobs to its queue can run any command here",
+                exit_code=USAGE,
+                advice="give shell jobs a queue of their own, as with --queue shell",
+            )
+        if url is not None and not (queues or handlers):
+            raise Failure(
+                "--http needs --queue or --handler, or it would take the jobs of other workers",
+                exit_code=USAGE,
+                advice="give its jobs a queue of their own, as with --queue web, or name each of its handlers",
+            )
         connection = chosen_connection(nodes)
         if reload:
             _module_and_attribute(application or "")
@@ -236,6 +264,8 @@ def worker(
         if connection.tls:
             app.credentials = connection.credentials()
         app.queues = queues or app.queues
+        if namespace:
+            app.namespace = namespace
         app.concurrency = concurrency or app.concurrency
         app.name = name or app.name
         app.grace = app.grace if grace_ms is None else timedelta(milliseconds=grace_ms)

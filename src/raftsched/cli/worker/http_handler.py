@@ -1,7 +1,6 @@
 """The handler of `raftsched worker --http`: posts each execution to a URL, and maps the response to its outcome."""
 
 import asyncio
-import logging
 import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
@@ -13,13 +12,11 @@ import aiohttp
 
 from raftsched.client import Context
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
-from raftsched.client.messages.results import MAX_RESULT_BYTES, MAX_SMALL_RESULT_BYTES, JsonResult
+from raftsched.client.messages.results import MAX_RESULT_BYTES, MAX_SMALL_RESULT_BYTES, JsonResult, too_large
 from raftsched.common import masking
 from raftsched.common.version import VERSION
 from raftsched.model.content_types import is_json
 from raftsched.model.http_responses import HEADER_MAX_BYTES, HEADERS_MAX, RETRYABLE_STATUSES, retry_after_ms
-
-log = logging.getLogger("raftsched.cli.http_handler")
 
 NO_RESPONSE_CLASS = "http.NoAnswer"
 # Idle connections are closed after this time, before gunicorn closes them at its default of two seconds. A request on a
@@ -62,12 +59,13 @@ class HttpHandler:
     async def __call__(self, context: Context, payload: bytes) -> bytes:
         """Returns the body of a 2xx response. Otherwise raises ReportedFailure, which describes the failed attempt.
 
-        Cancellation closes the request's connection.
+        A body that is too large for a result fails the execution permanently. Cancellation closes the request's
+        connection.
         """
         request = self._session.post(self._url, data=payload, headers=_headers_of(context), allow_redirects=False)
         try:
             async with asyncio.timeout(None if context.deadline else self._timeout_s), request as response:
-                body = await _start_of_body(response)
+                body, size = await _read_body(response)
         except aiohttp.ClientError as error:
             raise ReportedFailure(
                 Report(truncate(f"no response: {_cause(error)}"), classes=(NO_RESPONSE_CLASS,))
@@ -77,9 +75,8 @@ class HttpHandler:
             raise ReportedFailure(report) from error
         if not HTTPStatus.OK <= response.status < HTTPStatus.MULTIPLE_CHOICES:
             raise ReportedFailure(_report_of(response, body[:MAX_SMALL_RESULT_BYTES]))
-        if len(body) > context.max_result_bytes:
-            log.warning("the result keeps only the first %d bytes of the response", context.max_result_bytes)
-            return body[: context.max_result_bytes]
+        if size > MAX_RESULT_BYTES:
+            raise too_large("the response has", size, MAX_RESULT_BYTES)
         return JsonResult(body) if body and is_json(response.content_type) else body
 
 
@@ -115,17 +112,18 @@ def _instant(moment: datetime) -> str:
     return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
-async def _start_of_body(response: aiohttp.ClientResponse) -> bytes:
-    """Returns the body, truncated a little above MAX_RESULT_BYTES.
+async def _read_body(response: aiohttp.ClientResponse) -> tuple[bytes, int]:
+    """Returns the body, truncated a little above MAX_RESULT_BYTES, and its whole size.
 
     The rest is still read and discarded. A server may stream its response while it is still working, so the attempt
     must last until the response ends.
     """
-    body = bytearray()
+    body, size = bytearray(), 0
     async for piece in response.content.iter_any():
+        size += len(piece)
         if len(body) <= MAX_RESULT_BYTES:
             body += piece
-    return bytes(body)
+    return bytes(body), size
 
 
 def _report_of(response: aiohttp.ClientResponse, body: bytes) -> Report:

@@ -105,12 +105,14 @@ def encode_result(
                 " use bytes, a str or a JSON value"
             ) from error
     if len(encoded) > max_bytes:
-        raise PlainFailure(
-            f"{what} {len(encoded):,} bytes; at most {max_bytes:,} are allowed: store it elsewhere, and use its"
-            " location",
-            permanent=True,
-        )
+        raise too_large(what, len(encoded), max_bytes)
     return encoded
+
+
+def too_large(what: str, size: int, max_bytes: int) -> PlainFailure:
+    """Returns the permanent failure for a value that cannot be stored. Its message starts with `what`."""
+    message = f"{what} {size:,} bytes; at most {max_bytes:,} are allowed: store it elsewhere, and use its location"
+    return PlainFailure(message, permanent=True)
 
 
 def decoder_of(kind: type) -> Callable[[bytes], Any]:

@@ -68,6 +68,8 @@ class WorkerStatus:
     ejected_handlers: tuple[str, ...] = ()
     # The last heartbeat of an *absent* worker, whose session stays open only for runs that have a grace time.
     absent_since: datetime | None = None
+    # The namespace that the worker serves. Empty if it serves all.
+    namespace: str = ""
 
 
 @frozen(kw_only=True)

@@ -28,6 +28,7 @@ from raftsched.client.tasks.task_schedules import warn_of_stale_schedules
 from raftsched.client.transport.addresses import chosen_addresses
 from raftsched.client.transport.fork_support import protecting_children, turn_off_fork_support
 from raftsched.client.transport.pem_files import PemFiles
+from raftsched.client.transport.token import TokenSource
 from raftsched.client.types.ensured import Ensured
 from raftsched.client.types.policies import RetryPolicy
 from raftsched.client.worker.handlers import HandlerRegistry
@@ -126,7 +127,9 @@ class App(TaskApp):
             the file RAFTSCHED_TOKEN_FILE.
         keep_output: Whether what a handler logs and prints can be watched live, and is stored if the attempt fails.
             Anyone who may read results may read that text.
-        namespace: The namespace of the tasks' jobs and schedules.
+        namespace: The namespace that the worker serves, and that of the tasks' jobs and schedules. With "default", a
+            token for another namespace decides what is served. With "*", the worker serves all that its token allows,
+            and the tasks' jobs and schedules are in "default".
         application: The application name that owns the tasks' schedules. If it is set, the schedule of a task that was
             deleted from the code is removed from the cluster, once no running worker has it.
         send_timeout: How long a task's `send` may try to reach the cluster. The default is RAFTSCHED_SEND_TIMEOUT (in
@@ -163,6 +166,7 @@ class App(TaskApp):
         stuck_after: timedelta | float = DEFAULT_STUCK_AFTER_S,
         stop_on_lapse: bool = True,
     ) -> None:
+        self.namespace = "default"
         super().__init__(chosen_addresses(addresses), namespace, credentials, application)
         self._default_retry = DefaultRetry.of(retry)
         self.queues = queues
@@ -203,6 +207,24 @@ class App(TaskApp):
         # grace period. `serve` replaces both when it returns, so a worker can serve again.
         self._stop = asyncio.Event()
         self._stop_now = asyncio.Event()
+
+    @property
+    def namespace(self) -> str:
+        """The namespace of the tasks' jobs and schedules. Assigning "*" keeps it, and changes only what is served."""
+        own: str = vars(self)["namespace"]
+        return own
+
+    @namespace.setter
+    def namespace(self, namespace: str) -> None:
+        self._serves_all_namespaces = namespace == "*"
+        if not self._serves_all_namespaces:
+            # Under its own name, so that `mock.patch.object` can restore it.
+            vars(self)["namespace"] = namespace
+
+    @property
+    def served_namespace(self) -> str:
+        """The namespace whose jobs the worker asks for, or "*" for all."""
+        return "*" if self._serves_all_namespaces else self.namespace or "default"
 
     @property
     def handler_names(self) -> tuple[str, ...]:
@@ -423,11 +445,14 @@ class App(TaskApp):
 
     async def _serve(self, signals: bool) -> None:
         # The imports are late because they load gRPC, which a process that only sends jobs does not need.
-        from raftsched.client.transport.tls import chosen_credentials
+        from raftsched.client.transport.tls import NO_TLS, chosen_credentials
         from raftsched.client.worker.link import Link
 
         self._warn_of_unused_settings()
-        credentials = chosen_credentials(self.credentials)
+        credentials, namespace = chosen_credentials(self.credentials), self.served_namespace
+        # A token or a client certificate may give the worker another namespace than "default".
+        may_have_grant = credentials is not NO_TLS or bool(TokenSource(self.token).latest)
+        takes_any = namespace == "*" or (namespace == "default" and may_have_grant)
         if self.keep_output:
             copy_prints()
             copy_logs()
@@ -448,6 +473,8 @@ class App(TaskApp):
                 token=self.token,
                 stop_on_lapse=self.stop_on_lapse,
                 serves_output=self.keep_output,
+                namespace=namespace,
+                only_namespace="" if takes_any else namespace,
             )
         install_execution_log_filter()
         reaper = asyncio.create_task(reap_orphans())

@@ -181,6 +181,10 @@ class HandlerRegistry:
         function = with_two_arguments(function, is_async=mode is Mode.ASYNC)
         self._fallback = Handler("*", function, mode, is_strict=strict is not False)
 
+    def slots_for(self, concurrency: int, processes: int) -> int:
+        """Returns how many of these handlers can run at once."""
+        return min(concurrency, processes) if self.all_in_processes else concurrency
+
     def all_for(self, names: Iterable[str]) -> list[Handler]:
         """Returns the handler for each name, wrapped in the middleware.
 

@@ -87,6 +87,8 @@ class Link:
         token: str | None = None,
         stop_on_lapse: bool = True,
         serves_output: bool = True,
+        namespace: str = "default",
+        only_namespace: str = "",
     ) -> None:
         # None before the first Welcome, and from the loss of a session until the next Welcome.
         self.session: Session | None = None
@@ -102,7 +104,7 @@ class Link:
         self.failed: asyncio.Future[BaseException] = asyncio.get_running_loop().create_future()
         # The effective concurrency. If every handler needs a process, the process limit bounds it too. It is 0 while
         # the worker is paused.
-        self._slots = _slots_for(concurrency, processes, handlers)
+        self._slots = handlers.slots_for(concurrency, processes)
         self._stop_on_lapse = stop_on_lapse
         self._serves_output = serves_output
         # Hello.run_grace_ms. A worker whose handlers claim their own starts sets it before `start`.
@@ -115,7 +117,7 @@ class Link:
             stuck_after_s=stuck_after_s,
             slots=self._slots,
         )
-        self._name = name
+        self._name, self._namespace, self._only_namespace = name, namespace, only_namespace
         # The worker replaces this tuple, from any thread, when a task that is defined late adds a queue.
         self.queues = tuple(queues)
         self._handlers = handlers
@@ -197,13 +199,14 @@ class Link:
             stop_on_lapse=self._stop_on_lapse,
             has_own_starts=self.run_grace_ms > 0,
             last_heartbeat=last_heartbeat,
+            only_namespace=self._only_namespace,
         )
 
     def reconfigure(self, queues: Sequence[str], concurrency: int) -> None:
         """Applies the worker's current settings. Running handlers continue. It does nothing once a drain has begun."""
         if self._draining:
             return
-        self._slots = self._stalls.slots = _slots_for(concurrency, self._processes, self._handlers)
+        self._slots = self._stalls.slots = self._handlers.slots_for(concurrency, self._processes)
         self._policy.set_concurrency(self._slots)
         self.pool.set_concurrency(concurrency, self._slots)
         drops_queue = not set(self.queues) <= set(queues)
@@ -300,6 +303,7 @@ class Link:
             queues=self.queues,
             handlers=self._handlers.hello_names,
             cluster_id=self._cluster_id,
+            served_namespace=self._namespace,
             sends_receipts=True,
             uses_exchanges=True,
             accepts_large_payloads=True,
@@ -793,7 +797,3 @@ class Link:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_GOODBYE_TIMEOUT_S):
                 await stream.wait_ended()
-
-
-def _slots_for(concurrency: int, processes: int, handlers: HandlerRegistry) -> int:
-    return min(concurrency, processes) if handlers.all_in_processes else concurrency

@@ -94,6 +94,7 @@ class Session:
         stop_on_lapse: bool = True,
         has_own_starts: bool = False,
         last_heartbeat: int = 0,
+        only_namespace: str = "",
     ) -> None:
         self.id = welcome.session
         self.welcome = welcome
@@ -101,6 +102,8 @@ class Session:
         self.has_own_starts = has_own_starts
         self.stop_on_lapse = stop_on_lapse
         self._calls = calls
+        # Unless it is empty, executions of other namespaces are released (rule W62).
+        self._only_namespace = only_namespace
         # Handlers that run for longer than this are reported to the cluster as started.
         self.started_after_s = welcome.started_after_ms / 1000
         self.heartbeat_interval_s = welcome.heartbeat_interval_ms / 1000
@@ -307,6 +310,10 @@ class Session:
         )
         unwanted = self._leases.ids_under(block.token) | self._cancelled_early.get(block.token, set())
         self._leases.add(block)
+        if (own := self._only_namespace) and any(one.namespace != own for one in settings.values()):
+            foreign = [one for index, one in enumerate(block.ids) if block.settings_of(index).namespace != own]
+            self.release(block.token, foreign)
+            unwanted.update(foreign)
         if unwanted:
             block.dropped.update(index for index, execution_id in enumerate(block.ids) if execution_id in unwanted)
             self._leases.resolve(block, len(block.dropped))

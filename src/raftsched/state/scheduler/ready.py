@@ -470,21 +470,27 @@ class ReadyQueue:
                 size += len(own.lanes.get(group << KEY_BITS | key, b""))
         return size // ENTRY_BYTES
 
-    def handlers(self, queue: str) -> set[str]:
-        """Returns the handlers that have ready executions in a queue."""
-        found = {group.handler for _, ready in self._priorities(queue) for group in ready.groups.copy().values()}
+    def handlers(self, queue: str, namespace: str = "") -> set[str]:
+        """Returns the handlers that have ready executions in a queue.
+
+        With a `namespace`, executions of others count only while they wait for their concurrency keys.
+        """
+        found = {
+            group.handler
+            for _, ready in self._priorities(queue)
+            for group in ready.groups.copy().values()
+            if namespace in ("", group.namespace)
+        }
         return found.union(handler for handler, _, _ in self._blocked(queue))
 
-    def by_namespace(self, queue: str, handler: str) -> Counter[tuple[int, int]]:
-        """Counts a handler's ready executions by namespace. `read_namespace` turns each key into a namespace's name."""
-        counts: Counter[tuple[int, int]] = Counter()
+    def by_namespace(self, queue: str) -> Counter[tuple[str, int]]:
+        """Counts a queue's ready executions by their handler and the id of their namespace."""
+        counts: Counter[tuple[str, int]] = Counter()
         for _, ready in self._priorities(queue):
-            for number, group in ready.groups.copy().items():
-                if group.handler == handler:
-                    counts[keys.NAMESPACE, lanes.unpack_group(number)[1]] += group.count
-        for name, namespace, count in self._blocked(queue):
-            if name == handler:
-                counts[keys.NAMESPACE, namespace] += count
+            for group in ready.groups.copy().values():
+                counts[group.handler, group.namespace_id] += group.count
+        for handler, namespace, count in self._blocked(queue):
+            counts[handler, namespace] += count
         return counts
 
     def large_groups(self, queue: str) -> list[LaneGroup]:

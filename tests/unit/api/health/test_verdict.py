@@ -142,7 +142,7 @@ async def test_workers_of_another_namespace_do_not_count(harness: Harness, setti
     job = await harness.create(handler="send", namespace="shop", **settings)
     await harness.create(handler="digest", namespace="shop", **settings)
     harness.fire_after(seconds=0)
-    lack = "worker of the queue default has a token for the namespace shop"
+    lack = "worker of the queue default serves the namespace shop"
     assert (
         await summaries(harness) == await summaries(harness, "NO_WORKER") == [f"No {lack}, which has 2 runs waiting."]
     )
@@ -150,8 +150,11 @@ async def test_workers_of_another_namespace_do_not_count(harness: Harness, setti
     assert (await harness.client.get(job)).wait_reason == f"no {lack}"
     open_session("shop", "digest")
     assert await summaries(harness) == [
-        "No worker of the queue default has the handler send for the namespace shop, which has 1 run waiting."
+        "No worker of the queue default with the handler send serves the namespace shop, which has 1 run waiting."
     ]
+    [problem] = await problems(harness)
+    assert "`--namespace shop`" in problem.next_step
+    assert "`--namespace shop`" in (await harness.client.explain(job)).remedy
     open_session("", "send")
     assert await problems(harness) == []
 

@@ -40,7 +40,7 @@ def test_dead_letters_of_a_cancelled_job_do_not_block_the_others(cli: CommandLin
 @pytest.mark.parametrize("way", ["advice", "all", "filter"])
 async def test_each_way_to_replay_can_keep_the_progress(cli: CommandLine, way: str) -> None:
     name = f"resumed-by-{way}"
-    worker = Worker([cli.nodes], queues=[name])
+    worker = Worker([cli.nodes], queues=[name], namespace=name)
 
     @worker.handler(name)
     async def resume(context: Context, _payload: bytes) -> object:

@@ -8,7 +8,7 @@ from raftsched.cli.local.processes import Child, stop_children
 
 
 def test_stopping_a_worker_during_startup_counts_as_a_clean_exit(tmp_path: Path) -> None:
-    worker = Child("worker", ["worker", "--shell", "--node", "127.0.0.1:1"], tmp_path / "worker.log")
+    worker = Child("worker", ["worker", "--shell", "--queue=shell", "--node", "127.0.0.1:1"], tmp_path / "worker.log")
     worker.start()
     assert stop_children([worker], grace_s=60.0) == []
 

@@ -15,6 +15,7 @@ import pytest
 from raftsched.cli.worker.http_handler import _cause
 from raftsched.cli.worker.http_worker import HttpWorker
 from raftsched.client import Execution, ExecutionState, RetryPolicy, SyncClient
+from raftsched.client.messages.results import MAX_RESULT_BYTES
 from raftsched.model.http_responses import retry_after_ms
 from tests.cluster.processes import Process
 from tests.unit.cli.conftest import CommandLine
@@ -57,6 +58,7 @@ def url() -> Iterator[str]:
 @pytest.fixture(scope="module")
 def client(cli: CommandLine, url: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[SyncClient]:
     command = [sys.executable, "-m", "raftsched", "worker", "--http", url, "--queue", QUEUE, "--http-header", "x-a:b"]
+    command += ["--namespace", "posted"]
     environment = {"RAFTSCHED_NODES": cli.nodes, "RAFTSCHED_HTTP_HEADERS": "Authorization: Bearer s3cret\r\n"}
     worker = Process("worker", command, tmp_path_factory.mktemp("http") / "log", environment)
     worker.start()
@@ -111,10 +113,16 @@ def test_only_a_whole_json_response_is_a_json_result(
     assert client.get_result(execution.id) == body.encode()
 
 
-@pytest.mark.parametrize(("size", "value"), [(4 << 20, 1), ((4 << 20) + 1, b"1".ljust(4 << 20))], ids=["whole", "cut"])
-def test_a_long_response_still_completes_the_execution(client: SyncClient, size: int, value: object) -> None:
-    order = {"body": "1", "size": size, "headers": {"Content-Type": "application/json"}}
-    assert client.get_value(run(client, order).id) == value
+def test_the_longest_response_is_stored_whole(client: SyncClient) -> None:
+    order = {"body": "1", "size": MAX_RESULT_BYTES, "headers": {"Content-Type": "application/json"}}
+    assert client.get_value(run(client, order).id) == 1
+
+
+@pytest.mark.parametrize("size", [MAX_RESULT_BYTES + 1, 2 * MAX_RESULT_BYTES])
+def test_a_response_that_is_too_large_for_a_result_fails_permanently(client: SyncClient, size: int) -> None:
+    ended = run(client, {"size": size})
+    assert (ended.state, len(ended.attempts)) == (ExecutionState.DEAD_LETTER, 1)
+    assert f"the response has {size:,} bytes; at most 4,194,304 are allowed" in ended.error
 
 
 @pytest.mark.parametrize("headers", [{"Set-Cookie": "a" * 100_000}, {f"X-{number}": "a" for number in range(1_000)}])
@@ -174,7 +182,7 @@ def test_a_worker_with_named_handlers_gives_up_on_a_silent_server(
     cli: CommandLine, client: SyncClient, url: str
 ) -> None:
     worker = HttpWorker([cli.nodes], url, handlers=["mail/send"], headers=[], timeout_s=EXPIRING_S)
-    worker.queues = ["impatient"]
+    worker.queues, worker.namespace = ["impatient"], client.namespace
     other = client.create("other", queue="impatient", payload={})
     thread = threading.Thread(target=worker.run)
     thread.start()
@@ -216,7 +224,18 @@ def test_retry_after_is_read_in_each_form(headers: dict[str, str], delay_ms: int
     ],
 )
 def test_wrong_options_are_named(cli: CommandLine, arguments: list[str], message: str) -> None:
-    result = cli.run("worker", *arguments)
+    result = cli.run("worker", *arguments, "--queue", QUEUE)
     assert result.exit_code == 2
     assert message in result.stderr
     assert "s3cret" not in result.output
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [(["--shell"], "--shell needs --queue"), (["--http", "http://localhost"], "--http needs --queue or --handler")],
+)
+def test_a_worker_without_an_application_must_say_which_jobs_it_takes(
+    cli: CommandLine, arguments: list[str], message: str
+) -> None:
+    result = cli.run("worker", *arguments)
+    assert (result.exit_code, message in result.stderr) == (2, True)

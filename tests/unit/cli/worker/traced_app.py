@@ -7,7 +7,7 @@ from opentelemetry import trace
 from raftsched.client import Context, RetryPolicy, SyncClient, Worker, enable_tracing
 
 KINDS = ("coroutine", "inline", "thread", "process")
-app = Worker(queues=["traced"])
+app = Worker(queues=["traced"], namespace="traced")
 
 
 def work(context: Context, _payload: bytes) -> None:
