@@ -1887,7 +1887,8 @@ type JobKind struct {
 	MaxAttempts  uint32 `protobuf:"varint,7,opt,name=max_attempts,json=maxAttempts,proto3" json:"max_attempts,omitempty"`
 	// If not 0, each attempt may start at most once. Claim its start with ClaimRequest.starts_attempt, and then keep its
 	// handler running until this long after the last renewed heartbeat was sent.
-	AtMostOnceGraceMs uint64 `protobuf:"varint,8,opt,name=at_most_once_grace_ms,json=atMostOnceGraceMs,proto3" json:"at_most_once_grace_ms,omitempty"`
+	AtMostOnceGraceMs uint64         `protobuf:"varint,8,opt,name=at_most_once_grace_ms,json=atMostOnceGraceMs,proto3" json:"at_most_once_grace_ms,omitempty"`
+	Unnamed           *UnnamedLimits `protobuf:"bytes,9,opt,name=unnamed,proto3" json:"unnamed,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -1978,6 +1979,83 @@ func (x *JobKind) GetAtMostOnceGraceMs() uint64 {
 	return 0
 }
 
+func (x *JobKind) GetUnnamed() *UnnamedLimits {
+	if x != nil {
+		return x.Unnamed
+	}
+	return nil
+}
+
+// The limits that a job's sender has left open. A worker enforces those of its task in their place.
+type UnnamedLimits struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	AtMostOnce bool                   `protobuf:"varint,1,opt,name=at_most_once,json=atMostOnce,proto3" json:"at_most_once,omitempty"`
+	// JobKind.max_attempts is a default.
+	MaxAttempts        bool `protobuf:"varint,2,opt,name=max_attempts,json=maxAttempts,proto3" json:"max_attempts,omitempty"`
+	NonRetryableErrors bool `protobuf:"varint,3,opt,name=non_retryable_errors,json=nonRetryableErrors,proto3" json:"non_retryable_errors,omitempty"`
+	RunTimeout         bool `protobuf:"varint,4,opt,name=run_timeout,json=runTimeout,proto3" json:"run_timeout,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
+func (x *UnnamedLimits) Reset() {
+	*x = UnnamedLimits{}
+	mi := &file_raftsched_v1_worker_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnnamedLimits) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnnamedLimits) ProtoMessage() {}
+
+func (x *UnnamedLimits) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_worker_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnnamedLimits.ProtoReflect.Descriptor instead.
+func (*UnnamedLimits) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *UnnamedLimits) GetAtMostOnce() bool {
+	if x != nil {
+		return x.AtMostOnce
+	}
+	return false
+}
+
+func (x *UnnamedLimits) GetMaxAttempts() bool {
+	if x != nil {
+		return x.MaxAttempts
+	}
+	return false
+}
+
+func (x *UnnamedLimits) GetNonRetryableErrors() bool {
+	if x != nil {
+		return x.NonRetryableErrors
+	}
+	return false
+}
+
+func (x *UnnamedLimits) GetRunTimeout() bool {
+	if x != nil {
+		return x.RunTimeout
+	}
+	return false
+}
+
 // A part of one LeaseBatch.
 type LeasedExecutions struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1989,7 +2067,7 @@ type LeasedExecutions struct {
 
 func (x *LeasedExecutions) Reset() {
 	*x = LeasedExecutions{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[16]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2001,7 +2079,7 @@ func (x *LeasedExecutions) String() string {
 func (*LeasedExecutions) ProtoMessage() {}
 
 func (x *LeasedExecutions) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[16]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2014,7 +2092,7 @@ func (x *LeasedExecutions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasedExecutions.ProtoReflect.Descriptor instead.
 func (*LeasedExecutions) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{16}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *LeasedExecutions) GetToken() uint64 {
@@ -2044,7 +2122,7 @@ type Started struct {
 
 func (x *Started) Reset() {
 	*x = Started{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[17]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2056,7 +2134,7 @@ func (x *Started) String() string {
 func (*Started) ProtoMessage() {}
 
 func (x *Started) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[17]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2069,7 +2147,7 @@ func (x *Started) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Started.ProtoReflect.Descriptor instead.
 func (*Started) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{17}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Started) GetLeases() []*LeasedExecutions {
@@ -2103,7 +2181,7 @@ type ClaimStarts struct {
 
 func (x *ClaimStarts) Reset() {
 	*x = ClaimStarts{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2115,7 +2193,7 @@ func (x *ClaimStarts) String() string {
 func (*ClaimStarts) ProtoMessage() {}
 
 func (x *ClaimStarts) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[18]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2128,7 +2206,7 @@ func (x *ClaimStarts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimStarts.ProtoReflect.Descriptor instead.
 func (*ClaimStarts) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{18}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ClaimStarts) GetSequence() uint64 {
@@ -2167,7 +2245,7 @@ type StartClaim struct {
 
 func (x *StartClaim) Reset() {
 	*x = StartClaim{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2179,7 +2257,7 @@ func (x *StartClaim) String() string {
 func (*StartClaim) ProtoMessage() {}
 
 func (x *StartClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[19]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2192,7 +2270,7 @@ func (x *StartClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartClaim.ProtoReflect.Descriptor instead.
 func (*StartClaim) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{19}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *StartClaim) GetToken() uint64 {
@@ -2237,7 +2315,7 @@ type StartOutcome struct {
 
 func (x *StartOutcome) Reset() {
 	*x = StartOutcome{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2249,7 +2327,7 @@ func (x *StartOutcome) String() string {
 func (*StartOutcome) ProtoMessage() {}
 
 func (x *StartOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[20]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2262,7 +2340,7 @@ func (x *StartOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartOutcome.ProtoReflect.Descriptor instead.
 func (*StartOutcome) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{20}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *StartOutcome) GetIsGranted() bool {
@@ -2312,7 +2390,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2324,7 +2402,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[21]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2337,7 +2415,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{21}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Heartbeat) GetSequence() uint64 {
@@ -2395,7 +2473,7 @@ type Renewed struct {
 
 func (x *Renewed) Reset() {
 	*x = Renewed{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2407,7 +2485,7 @@ func (x *Renewed) String() string {
 func (*Renewed) ProtoMessage() {}
 
 func (x *Renewed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[22]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2420,7 +2498,7 @@ func (x *Renewed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewed.ProtoReflect.Descriptor instead.
 func (*Renewed) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{22}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Renewed) GetSequence() uint64 {
@@ -2452,7 +2530,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2464,7 +2542,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[23]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2477,7 +2555,7 @@ func (x *Ack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ack.ProtoReflect.Descriptor instead.
 func (*Ack) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{23}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Ack) GetSequence() uint64 {
@@ -2519,7 +2597,7 @@ type Completed struct {
 
 func (x *Completed) Reset() {
 	*x = Completed{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2531,7 +2609,7 @@ func (x *Completed) String() string {
 func (*Completed) ProtoMessage() {}
 
 func (x *Completed) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[24]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2544,7 +2622,7 @@ func (x *Completed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Completed.ProtoReflect.Descriptor instead.
 func (*Completed) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{24}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Completed) GetToken() uint64 {
@@ -2604,7 +2682,7 @@ type Fail struct {
 
 func (x *Fail) Reset() {
 	*x = Fail{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2616,7 +2694,7 @@ func (x *Fail) String() string {
 func (*Fail) ProtoMessage() {}
 
 func (x *Fail) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[25]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2629,7 +2707,7 @@ func (x *Fail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fail.ProtoReflect.Descriptor instead.
 func (*Fail) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{25}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Fail) GetSequence() uint64 {
@@ -2696,7 +2774,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2708,7 +2786,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[26]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2721,7 +2799,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{26}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Failure) GetToken() uint64 {
@@ -2835,7 +2913,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2847,7 +2925,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[27]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2860,7 +2938,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{27}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Note) GetToken() uint64 {
@@ -2938,7 +3016,7 @@ type OutputRequest struct {
 
 func (x *OutputRequest) Reset() {
 	*x = OutputRequest{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2950,7 +3028,7 @@ func (x *OutputRequest) String() string {
 func (*OutputRequest) ProtoMessage() {}
 
 func (x *OutputRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[28]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2963,7 +3041,7 @@ func (x *OutputRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputRequest.ProtoReflect.Descriptor instead.
 func (*OutputRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{28}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *OutputRequest) GetRequest() uint64 {
@@ -3029,7 +3107,7 @@ type OutputChunk struct {
 
 func (x *OutputChunk) Reset() {
 	*x = OutputChunk{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3041,7 +3119,7 @@ func (x *OutputChunk) String() string {
 func (*OutputChunk) ProtoMessage() {}
 
 func (x *OutputChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[29]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3054,7 +3132,7 @@ func (x *OutputChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputChunk.ProtoReflect.Descriptor instead.
 func (*OutputChunk) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{29}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *OutputChunk) GetRequest() uint64 {
@@ -3116,7 +3194,7 @@ type ProgressReport struct {
 
 func (x *ProgressReport) Reset() {
 	*x = ProgressReport{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[30]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3128,7 +3206,7 @@ func (x *ProgressReport) String() string {
 func (*ProgressReport) ProtoMessage() {}
 
 func (x *ProgressReport) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[30]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3141,7 +3219,7 @@ func (x *ProgressReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProgressReport.ProtoReflect.Descriptor instead.
 func (*ProgressReport) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{30}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ProgressReport) GetValue() []byte {
@@ -3193,7 +3271,7 @@ type Confirm struct {
 
 func (x *Confirm) Reset() {
 	*x = Confirm{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[31]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3205,7 +3283,7 @@ func (x *Confirm) String() string {
 func (*Confirm) ProtoMessage() {}
 
 func (x *Confirm) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[31]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3218,7 +3296,7 @@ func (x *Confirm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confirm.ProtoReflect.Descriptor instead.
 func (*Confirm) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{31}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Confirm) GetSequence() uint64 {
@@ -3274,7 +3352,7 @@ type CancelExecution struct {
 
 func (x *CancelExecution) Reset() {
 	*x = CancelExecution{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[32]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3286,7 +3364,7 @@ func (x *CancelExecution) String() string {
 func (*CancelExecution) ProtoMessage() {}
 
 func (x *CancelExecution) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[32]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3299,7 +3377,7 @@ func (x *CancelExecution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecution.ProtoReflect.Descriptor instead.
 func (*CancelExecution) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{32}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CancelExecution) GetExecutionId() uint64 {
@@ -3349,7 +3427,7 @@ type CancelAnswer struct {
 
 func (x *CancelAnswer) Reset() {
 	*x = CancelAnswer{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[33]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3361,7 +3439,7 @@ func (x *CancelAnswer) String() string {
 func (*CancelAnswer) ProtoMessage() {}
 
 func (x *CancelAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[33]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3374,7 +3452,7 @@ func (x *CancelAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelAnswer.ProtoReflect.Descriptor instead.
 func (*CancelAnswer) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{33}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CancelAnswer) GetQuestion() uint64 {
@@ -3400,7 +3478,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[34]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3412,7 +3490,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[34]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3425,7 +3503,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{34}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Release) GetLeases() []*LeasedExecutions {
@@ -3448,7 +3526,7 @@ type Goodbye struct {
 
 func (x *Goodbye) Reset() {
 	*x = Goodbye{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[35]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3460,7 +3538,7 @@ func (x *Goodbye) String() string {
 func (*Goodbye) ProtoMessage() {}
 
 func (x *Goodbye) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[35]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3473,7 +3551,7 @@ func (x *Goodbye) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Goodbye.ProtoReflect.Descriptor instead.
 func (*Goodbye) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{35}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Goodbye) GetAllReported() bool {
@@ -3491,7 +3569,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[36]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3503,7 +3581,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[36]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3516,7 +3594,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{36}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{37}
 }
 
 type SessionLost struct {
@@ -3528,7 +3606,7 @@ type SessionLost struct {
 
 func (x *SessionLost) Reset() {
 	*x = SessionLost{}
-	mi := &file_raftsched_v1_worker_proto_msgTypes[37]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3540,7 +3618,7 @@ func (x *SessionLost) String() string {
 func (*SessionLost) ProtoMessage() {}
 
 func (x *SessionLost) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_worker_proto_msgTypes[37]
+	mi := &file_raftsched_v1_worker_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3553,7 +3631,7 @@ func (x *SessionLost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionLost.ProtoReflect.Descriptor instead.
 func (*SessionLost) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{37}
+	return file_raftsched_v1_worker_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SessionLost) GetReason() string {
@@ -3708,7 +3786,7 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x05state\x18\x04 \x01(\x0e2\x1b.raftsched.v1.UpstreamStateR\x05state\x12\x14\n" +
 	"\x05error\x18\x05 \x01(\tR\x05error\x12\x1f\n" +
 	"\verror_class\x18\x06 \x01(\tR\n" +
-	"errorClass\"\x8d\x02\n" +
+	"errorClass\"\xc4\x02\n" +
 	"\aJobKind\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
 	"\ahandler\x18\x02 \x01(\tR\ahandler\x12\x14\n" +
@@ -3717,7 +3795,15 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x06tenant\x18\x05 \x01(\tR\x06tenant\x12$\n" +
 	"\x0erun_timeout_ms\x18\x06 \x01(\x04R\frunTimeoutMs\x12!\n" +
 	"\fmax_attempts\x18\a \x01(\rR\vmaxAttempts\x120\n" +
-	"\x15at_most_once_grace_ms\x18\b \x01(\x04R\x11atMostOnceGraceMs\"M\n" +
+	"\x15at_most_once_grace_ms\x18\b \x01(\x04R\x11atMostOnceGraceMs\x125\n" +
+	"\aunnamed\x18\t \x01(\v2\x1b.raftsched.v1.UnnamedLimitsR\aunnamed\"\xa7\x01\n" +
+	"\rUnnamedLimits\x12 \n" +
+	"\fat_most_once\x18\x01 \x01(\bR\n" +
+	"atMostOnce\x12!\n" +
+	"\fmax_attempts\x18\x02 \x01(\bR\vmaxAttempts\x120\n" +
+	"\x14non_retryable_errors\x18\x03 \x01(\bR\x12nonRetryableErrors\x12\x1f\n" +
+	"\vrun_timeout\x18\x04 \x01(\bR\n" +
+	"runTimeout\"M\n" +
 	"\x10LeasedExecutions\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12#\n" +
 	"\rexecution_ids\x18\x02 \x03(\x06R\fexecutionIds\"`\n" +
@@ -3878,7 +3964,7 @@ func file_raftsched_v1_worker_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_worker_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_raftsched_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_raftsched_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_raftsched_v1_worker_proto_goTypes = []any{
 	(UpstreamState)(0),        // 0: raftsched.v1.UpstreamState
 	(OutputKind)(0),           // 1: raftsched.v1.OutputKind
@@ -3899,93 +3985,95 @@ var file_raftsched_v1_worker_proto_goTypes = []any{
 	(*Upstreams)(nil),         // 16: raftsched.v1.Upstreams
 	(*UpstreamExecution)(nil), // 17: raftsched.v1.UpstreamExecution
 	(*JobKind)(nil),           // 18: raftsched.v1.JobKind
-	(*LeasedExecutions)(nil),  // 19: raftsched.v1.LeasedExecutions
-	(*Started)(nil),           // 20: raftsched.v1.Started
-	(*ClaimStarts)(nil),       // 21: raftsched.v1.ClaimStarts
-	(*StartClaim)(nil),        // 22: raftsched.v1.StartClaim
-	(*StartOutcome)(nil),      // 23: raftsched.v1.StartOutcome
-	(*Heartbeat)(nil),         // 24: raftsched.v1.Heartbeat
-	(*Renewed)(nil),           // 25: raftsched.v1.Renewed
-	(*Ack)(nil),               // 26: raftsched.v1.Ack
-	(*Completed)(nil),         // 27: raftsched.v1.Completed
-	(*Fail)(nil),              // 28: raftsched.v1.Fail
-	(*Failure)(nil),           // 29: raftsched.v1.Failure
-	(*Note)(nil),              // 30: raftsched.v1.Note
-	(*OutputRequest)(nil),     // 31: raftsched.v1.OutputRequest
-	(*OutputChunk)(nil),       // 32: raftsched.v1.OutputChunk
-	(*ProgressReport)(nil),    // 33: raftsched.v1.ProgressReport
-	(*Confirm)(nil),           // 34: raftsched.v1.Confirm
-	(*CancelExecution)(nil),   // 35: raftsched.v1.CancelExecution
-	(*CancelAnswer)(nil),      // 36: raftsched.v1.CancelAnswer
-	(*Release)(nil),           // 37: raftsched.v1.Release
-	(*Goodbye)(nil),           // 38: raftsched.v1.Goodbye
-	(*Drain)(nil),             // 39: raftsched.v1.Drain
-	(*SessionLost)(nil),       // 40: raftsched.v1.SessionLost
-	nil,                       // 41: raftsched.v1.LeaseBatch.ProgressEntry
-	nil,                       // 42: raftsched.v1.LeaseBatch.JournalEntriesEntry
-	(ResultEncoding)(0),       // 43: raftsched.v1.ResultEncoding
+	(*UnnamedLimits)(nil),     // 19: raftsched.v1.UnnamedLimits
+	(*LeasedExecutions)(nil),  // 20: raftsched.v1.LeasedExecutions
+	(*Started)(nil),           // 21: raftsched.v1.Started
+	(*ClaimStarts)(nil),       // 22: raftsched.v1.ClaimStarts
+	(*StartClaim)(nil),        // 23: raftsched.v1.StartClaim
+	(*StartOutcome)(nil),      // 24: raftsched.v1.StartOutcome
+	(*Heartbeat)(nil),         // 25: raftsched.v1.Heartbeat
+	(*Renewed)(nil),           // 26: raftsched.v1.Renewed
+	(*Ack)(nil),               // 27: raftsched.v1.Ack
+	(*Completed)(nil),         // 28: raftsched.v1.Completed
+	(*Fail)(nil),              // 29: raftsched.v1.Fail
+	(*Failure)(nil),           // 30: raftsched.v1.Failure
+	(*Note)(nil),              // 31: raftsched.v1.Note
+	(*OutputRequest)(nil),     // 32: raftsched.v1.OutputRequest
+	(*OutputChunk)(nil),       // 33: raftsched.v1.OutputChunk
+	(*ProgressReport)(nil),    // 34: raftsched.v1.ProgressReport
+	(*Confirm)(nil),           // 35: raftsched.v1.Confirm
+	(*CancelExecution)(nil),   // 36: raftsched.v1.CancelExecution
+	(*CancelAnswer)(nil),      // 37: raftsched.v1.CancelAnswer
+	(*Release)(nil),           // 38: raftsched.v1.Release
+	(*Goodbye)(nil),           // 39: raftsched.v1.Goodbye
+	(*Drain)(nil),             // 40: raftsched.v1.Drain
+	(*SessionLost)(nil),       // 41: raftsched.v1.SessionLost
+	nil,                       // 42: raftsched.v1.LeaseBatch.ProgressEntry
+	nil,                       // 43: raftsched.v1.LeaseBatch.JournalEntriesEntry
+	(ResultEncoding)(0),       // 44: raftsched.v1.ResultEncoding
 }
 var file_raftsched_v1_worker_proto_depIdxs = []int32{
 	9,  // 0: raftsched.v1.WorkerMessage.hello:type_name -> raftsched.v1.Hello
 	12, // 1: raftsched.v1.WorkerMessage.credit:type_name -> raftsched.v1.Credit
-	20, // 2: raftsched.v1.WorkerMessage.started:type_name -> raftsched.v1.Started
-	24, // 3: raftsched.v1.WorkerMessage.heartbeat:type_name -> raftsched.v1.Heartbeat
-	26, // 4: raftsched.v1.WorkerMessage.ack:type_name -> raftsched.v1.Ack
-	28, // 5: raftsched.v1.WorkerMessage.fail:type_name -> raftsched.v1.Fail
-	36, // 6: raftsched.v1.WorkerMessage.cancel_answer:type_name -> raftsched.v1.CancelAnswer
-	37, // 7: raftsched.v1.WorkerMessage.release:type_name -> raftsched.v1.Release
-	38, // 8: raftsched.v1.WorkerMessage.goodbye:type_name -> raftsched.v1.Goodbye
+	21, // 2: raftsched.v1.WorkerMessage.started:type_name -> raftsched.v1.Started
+	25, // 3: raftsched.v1.WorkerMessage.heartbeat:type_name -> raftsched.v1.Heartbeat
+	27, // 4: raftsched.v1.WorkerMessage.ack:type_name -> raftsched.v1.Ack
+	29, // 5: raftsched.v1.WorkerMessage.fail:type_name -> raftsched.v1.Fail
+	37, // 6: raftsched.v1.WorkerMessage.cancel_answer:type_name -> raftsched.v1.CancelAnswer
+	38, // 7: raftsched.v1.WorkerMessage.release:type_name -> raftsched.v1.Release
+	39, // 8: raftsched.v1.WorkerMessage.goodbye:type_name -> raftsched.v1.Goodbye
 	15, // 9: raftsched.v1.WorkerMessage.receipt:type_name -> raftsched.v1.Receipt
 	7,  // 10: raftsched.v1.WorkerMessage.exchange:type_name -> raftsched.v1.WorkerExchange
 	5,  // 11: raftsched.v1.WorkerMessage.fragment:type_name -> raftsched.v1.Fragment
 	6,  // 12: raftsched.v1.WorkerMessage.fragment_receipt:type_name -> raftsched.v1.FragmentReceipt
-	32, // 13: raftsched.v1.WorkerMessage.output_chunk:type_name -> raftsched.v1.OutputChunk
-	21, // 14: raftsched.v1.WorkerMessage.claim_starts:type_name -> raftsched.v1.ClaimStarts
+	33, // 13: raftsched.v1.WorkerMessage.output_chunk:type_name -> raftsched.v1.OutputChunk
+	22, // 14: raftsched.v1.WorkerMessage.claim_starts:type_name -> raftsched.v1.ClaimStarts
 	11, // 15: raftsched.v1.ServerMessage.welcome:type_name -> raftsched.v1.Welcome
 	13, // 16: raftsched.v1.ServerMessage.lease_batch:type_name -> raftsched.v1.LeaseBatch
-	34, // 17: raftsched.v1.ServerMessage.confirm:type_name -> raftsched.v1.Confirm
-	25, // 18: raftsched.v1.ServerMessage.renewed:type_name -> raftsched.v1.Renewed
-	35, // 19: raftsched.v1.ServerMessage.cancel_execution:type_name -> raftsched.v1.CancelExecution
-	39, // 20: raftsched.v1.ServerMessage.drain:type_name -> raftsched.v1.Drain
-	40, // 21: raftsched.v1.ServerMessage.session_lost:type_name -> raftsched.v1.SessionLost
+	35, // 17: raftsched.v1.ServerMessage.confirm:type_name -> raftsched.v1.Confirm
+	26, // 18: raftsched.v1.ServerMessage.renewed:type_name -> raftsched.v1.Renewed
+	36, // 19: raftsched.v1.ServerMessage.cancel_execution:type_name -> raftsched.v1.CancelExecution
+	40, // 20: raftsched.v1.ServerMessage.drain:type_name -> raftsched.v1.Drain
+	41, // 21: raftsched.v1.ServerMessage.session_lost:type_name -> raftsched.v1.SessionLost
 	8,  // 22: raftsched.v1.ServerMessage.exchange:type_name -> raftsched.v1.NodeExchange
 	5,  // 23: raftsched.v1.ServerMessage.fragment:type_name -> raftsched.v1.Fragment
 	6,  // 24: raftsched.v1.ServerMessage.fragment_receipt:type_name -> raftsched.v1.FragmentReceipt
-	31, // 25: raftsched.v1.ServerMessage.output_request:type_name -> raftsched.v1.OutputRequest
+	32, // 25: raftsched.v1.ServerMessage.output_request:type_name -> raftsched.v1.OutputRequest
 	3,  // 26: raftsched.v1.WorkerExchange.messages:type_name -> raftsched.v1.WorkerMessage
 	4,  // 27: raftsched.v1.NodeExchange.messages:type_name -> raftsched.v1.ServerMessage
 	10, // 28: raftsched.v1.Hello.slot_pool:type_name -> raftsched.v1.SlotPool
 	18, // 29: raftsched.v1.LeaseBatch.kinds:type_name -> raftsched.v1.JobKind
 	16, // 30: raftsched.v1.LeaseBatch.upstreams:type_name -> raftsched.v1.Upstreams
 	14, // 31: raftsched.v1.LeaseBatch.traces:type_name -> raftsched.v1.TraceContext
-	41, // 32: raftsched.v1.LeaseBatch.progress:type_name -> raftsched.v1.LeaseBatch.ProgressEntry
-	42, // 33: raftsched.v1.LeaseBatch.journal_entries:type_name -> raftsched.v1.LeaseBatch.JournalEntriesEntry
+	42, // 32: raftsched.v1.LeaseBatch.progress:type_name -> raftsched.v1.LeaseBatch.ProgressEntry
+	43, // 33: raftsched.v1.LeaseBatch.journal_entries:type_name -> raftsched.v1.LeaseBatch.JournalEntriesEntry
 	17, // 34: raftsched.v1.Upstreams.executions:type_name -> raftsched.v1.UpstreamExecution
 	17, // 35: raftsched.v1.Upstreams.others:type_name -> raftsched.v1.UpstreamExecution
 	0,  // 36: raftsched.v1.UpstreamExecution.state:type_name -> raftsched.v1.UpstreamState
-	19, // 37: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
-	22, // 38: raftsched.v1.ClaimStarts.claims:type_name -> raftsched.v1.StartClaim
-	19, // 39: raftsched.v1.ClaimStarts.after:type_name -> raftsched.v1.LeasedExecutions
-	19, // 40: raftsched.v1.Renewed.unlisted:type_name -> raftsched.v1.LeasedExecutions
-	27, // 41: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
-	30, // 42: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
-	43, // 43: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
-	29, // 44: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
-	30, // 45: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
-	33, // 46: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
-	1,  // 47: raftsched.v1.Note.output_kind:type_name -> raftsched.v1.OutputKind
-	19, // 48: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
-	23, // 49: raftsched.v1.Confirm.starts:type_name -> raftsched.v1.StartOutcome
-	2,  // 50: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
-	19, // 51: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
-	33, // 52: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
-	3,  // 53: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
-	4,  // 54: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
-	54, // [54:55] is the sub-list for method output_type
-	53, // [53:54] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	19, // 37: raftsched.v1.JobKind.unnamed:type_name -> raftsched.v1.UnnamedLimits
+	20, // 38: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
+	23, // 39: raftsched.v1.ClaimStarts.claims:type_name -> raftsched.v1.StartClaim
+	20, // 40: raftsched.v1.ClaimStarts.after:type_name -> raftsched.v1.LeasedExecutions
+	20, // 41: raftsched.v1.Renewed.unlisted:type_name -> raftsched.v1.LeasedExecutions
+	28, // 42: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
+	31, // 43: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
+	44, // 44: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
+	30, // 45: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
+	31, // 46: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
+	34, // 47: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
+	1,  // 48: raftsched.v1.Note.output_kind:type_name -> raftsched.v1.OutputKind
+	20, // 49: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
+	24, // 50: raftsched.v1.Confirm.starts:type_name -> raftsched.v1.StartOutcome
+	2,  // 51: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
+	20, // 52: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
+	34, // 53: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
+	3,  // 54: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
+	4,  // 55: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
+	55, // [55:56] is the sub-list for method output_type
+	54, // [54:55] is the sub-list for method input_type
+	54, // [54:54] is the sub-list for extension type_name
+	54, // [54:54] is the sub-list for extension extendee
+	0,  // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_worker_proto_init() }
@@ -4025,14 +4113,14 @@ func file_raftsched_v1_worker_proto_init() {
 		(*ServerMessage_OutputRequest)(nil),
 	}
 	file_raftsched_v1_worker_proto_msgTypes[9].OneofWrappers = []any{}
-	file_raftsched_v1_worker_proto_msgTypes[20].OneofWrappers = []any{}
+	file_raftsched_v1_worker_proto_msgTypes[21].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_worker_proto_rawDesc), len(file_raftsched_v1_worker_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   40,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -319,7 +319,7 @@ class UpstreamExecution(_message.Message):
     def __init__(self, node: _Optional[str] = ..., job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., state: _Optional[_Union[UpstreamState, str]] = ..., error: _Optional[str] = ..., error_class: _Optional[str] = ...) -> None: ...
 
 class JobKind(_message.Message):
-    __slots__ = ("namespace", "handler", "queue", "content_type", "tenant", "run_timeout_ms", "max_attempts", "at_most_once_grace_ms")
+    __slots__ = ("namespace", "handler", "queue", "content_type", "tenant", "run_timeout_ms", "max_attempts", "at_most_once_grace_ms", "unnamed")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     HANDLER_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
@@ -328,6 +328,7 @@ class JobKind(_message.Message):
     RUN_TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
     AT_MOST_ONCE_GRACE_MS_FIELD_NUMBER: _ClassVar[int]
+    UNNAMED_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     handler: str
     queue: str
@@ -336,7 +337,20 @@ class JobKind(_message.Message):
     run_timeout_ms: int
     max_attempts: int
     at_most_once_grace_ms: int
-    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., content_type: _Optional[str] = ..., tenant: _Optional[str] = ..., run_timeout_ms: _Optional[int] = ..., max_attempts: _Optional[int] = ..., at_most_once_grace_ms: _Optional[int] = ...) -> None: ...
+    unnamed: UnnamedLimits
+    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., content_type: _Optional[str] = ..., tenant: _Optional[str] = ..., run_timeout_ms: _Optional[int] = ..., max_attempts: _Optional[int] = ..., at_most_once_grace_ms: _Optional[int] = ..., unnamed: _Optional[_Union[UnnamedLimits, _Mapping]] = ...) -> None: ...
+
+class UnnamedLimits(_message.Message):
+    __slots__ = ("at_most_once", "max_attempts", "non_retryable_errors", "run_timeout")
+    AT_MOST_ONCE_FIELD_NUMBER: _ClassVar[int]
+    MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+    NON_RETRYABLE_ERRORS_FIELD_NUMBER: _ClassVar[int]
+    RUN_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
+    at_most_once: bool
+    max_attempts: bool
+    non_retryable_errors: bool
+    run_timeout: bool
+    def __init__(self, at_most_once: bool = ..., max_attempts: bool = ..., non_retryable_errors: bool = ..., run_timeout: bool = ...) -> None: ...
 
 class LeasedExecutions(_message.Message):
     __slots__ = ("token", "execution_ids")

@@ -85,6 +85,8 @@ COMMENTS = {
     'raftsched.v1.JobKind': 'Settings that many jobs share.',
     'raftsched.v1.JobKind.run_timeout_ms': '0: none.',
     'raftsched.v1.JobKind.at_most_once_grace_ms': 'If not 0, each attempt may start at most once. Claim its start with ClaimRequest.starts_attempt, and then keep its handler running until this long after the last renewed heartbeat was sent.',
+    'raftsched.v1.UnnamedLimits': "The limits that a job's sender has left open. A worker enforces those of its task in their place.",
+    'raftsched.v1.UnnamedLimits.max_attempts': 'JobKind.max_attempts is a default.',
     'raftsched.v1.LeasedExecutions': 'A part of one LeaseBatch.',
     'raftsched.v1.Started': 'Reports handlers that have run for started_after_ms. The node sends no confirmation, so send the message again if its stream ends.',
     'raftsched.v1.Started.started_ms': "When the handlers began, by the worker's clock.",
