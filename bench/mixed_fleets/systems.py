@@ -18,6 +18,7 @@ from bench.compare.packages import go_module, run_tool
 from bench.compare.servers import Redis
 from bench.fleet.peers import ASYNQ
 from bench.mixed_fleets.handler import (
+    ATTEMPTS,
     CELERY_URGENT,
     CELERY_USUAL,
     DEAD_ATTEMPTS,
@@ -25,7 +26,7 @@ from bench.mixed_fleets.handler import (
     FIRST_BACKOFF_S,
     OWN_DEFAULTS,
 )
-from raftsched.client import LONG_RETRY, Backoff, JobSpec, RetryPolicy, SyncClient
+from raftsched.client import Backoff, JobSpec, RetryPolicy, SyncClient
 from tests.cluster.harness import Cluster
 from tests.cluster.processes import Process
 from tests.waiting import until
@@ -33,6 +34,7 @@ from tests.waiting import until
 _DEADLINE_S = 90.0
 # Larger Celery workers use threads, since hundreds of processes would not fit into memory.
 _MOST_PROCESSES = 16
+_RETRY = RetryPolicy(max_attempts=ATTEMPTS, initial_backoff=FIRST_BACKOFF_S)
 _DEAD_RETRY = RetryPolicy(
     max_attempts=DEAD_ATTEMPTS, backoff=Backoff.FIXED, initial_backoff=timedelta(seconds=FIRST_BACKOFF_S)
 )
@@ -138,7 +140,7 @@ class Raftsched(System):
                     payload={"tag": job.tag, "run_ms": job.run_ms},
                     priority=9 if job.is_urgent else 0,
                     concurrency_key=job.key,
-                    retry=_DEAD_RETRY if job.tag == DEAD_TAG else LONG_RETRY if job.handler == OWN_DEFAULTS else None,
+                    retry=_DEAD_RETRY if job.tag == DEAD_TAG else None if job.handler == OWN_DEFAULTS else _RETRY,
                 )
                 for job in jobs
             ]

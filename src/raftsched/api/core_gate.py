@@ -90,6 +90,16 @@ class CoreGate:
     def core(self) -> Core:
         return self._core
 
+    @property
+    def level(self) -> int:
+        """The cluster's level, as far as this node knows. See `wait_for_level`."""
+        return self._core.machine.level
+
+    async def wait_for_level(self, context: RpcContext) -> None:
+        """Waits for the log's first entry, before which a node cannot know the level. Raises as `wait_readable`."""
+        if self.level < levels.LOWEST:
+            await self.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
+
     async def submit(
         self, command: command_pb2.Command, context: RpcContext, *, ops: int = 1, at_least_s: float = 0.0
     ) -> Result:

@@ -4,5 +4,6 @@ The API applies these checks to every call. The outbox applies the same ones in 
 invalid job is refused before its transaction commits.
 
 `validate.py` checks single values. `settings.py` checks a job's settings, with `setting_table.py` and
-`occurrence_settings.py`. `job_keys.py` and `delays.py` check its key and its relative times.
+`occurrence_settings.py`, and `default_retry.py` completes its retry policy. `job_keys.py` and `delays.py` check its key
+and its relative times.
 """

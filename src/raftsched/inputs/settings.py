@@ -15,10 +15,11 @@ from google.protobuf.message import Message
 
 from raftsched.inputs import validate
 from raftsched.inputs.canonical import canonical_between, canonical_text
+from raftsched.inputs.default_retry import apply_default
 from raftsched.inputs.occurrence_settings import set_occurrences
 from raftsched.inputs.setting_table import set_from_table
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import content_types, limits
+from raftsched.model import content_types, levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.job_settings import SETTINGS, JobKind
 from raftsched.v1 import job_pb2
@@ -72,10 +73,18 @@ class ProfileTemplate(NamedTuple):
     head: bytes
     middle: bytes
     tail: bytes
+    # The same parts before `default_retry.py` has changed them. A request's fingerprint covers these, so that it
+    # depends neither on the default nor on the level.
+    hashed_middle: bytes
+    hashed_tail: bytes
 
     def filled(self, tenant: str, concurrency_key: str) -> bytes:
         """Validates both values, and returns the complete serialized profile. Raises InvalidField."""
         return b"".join((self.head, _tenant_bytes(tenant), self.middle, _key_bytes(concurrency_key), self.tail))
+
+    def hashed(self, tenant: str, concurrency_key: str) -> bytes:
+        """Returns what stands for the profile in a request's fingerprint."""
+        return self.head + _tenant_bytes(tenant) + self.hashed_middle + _key_bytes(concurrency_key) + self.hashed_tail
 
 
 def job_settings(job: job_pb2.Job, *, recurring: bool, dependency_rule: int = 0) -> JobSettings:
@@ -93,14 +102,17 @@ def job_settings(job: job_pb2.Job, *, recurring: bool, dependency_rule: int = 0)
     )
 
 
-def profile_bytes(settings: JobSettings) -> bytes:
+def profile_bytes(settings: JobSettings, level: int = levels.HIGHEST, is_frequent: bool = False) -> bytes:
     """Validates settings, and returns the serialized internal.v1.Profile. Raises InvalidField, relative to the job."""
-    return profile_template(settings.common).filled(settings.tenant, settings.concurrency_key)
+    return profile_template(settings.common, level, is_frequent).filled(settings.tenant, settings.concurrency_key)
 
 
 @lru_cache(maxsize=16_384)
-def profile_template(settings: CommonSettings) -> ProfileTemplate:
-    """Validates the common settings, and returns their profile template. Raises InvalidField, relative to the job."""
+def profile_template(settings: CommonSettings, level: int, is_frequent: bool) -> ProfileTemplate:
+    """Validates the common settings, and returns their profile template. Raises InvalidField, relative to the job.
+
+    The cluster's `level` and `is_frequent` select the default retry policy; see `default_retry.py`.
+    """
     job, kind = job_pb2.Job(), settings.kind
     for name, value in settings.given:
         if isinstance(value, bytes):
@@ -138,7 +150,11 @@ def profile_template(settings: CommonSettings) -> ProfileTemplate:
         raise InvalidField("needs at_most_once; set both, or neither", field="at_most_once_grace")
     if job.HasField("retention"):
         _set_retention(profile, job.retention)
-    return ProfileTemplate(*(canonical_between(profile, *around) for around in pairwise((0, _TENANT, _KEY, _END))))
+    head, hashed_middle, hashed_tail = (canonical_between(profile, *at) for at in pairwise((0, _TENANT, _KEY, _END)))
+    if level >= levels.LONG_RETRIES:
+        apply_default(profile, job, is_frequent=is_frequent)
+    middle, tail = canonical_between(profile, _TENANT, _KEY), canonical_between(profile, _KEY, _END)
+    return ProfileTemplate(head, middle, tail, hashed_middle, hashed_tail)
 
 
 @lru_cache(maxsize=16_384)

@@ -89,17 +89,20 @@ SETTINGS = (
             not_for=_DEPENDENTS),
     Setting("retry.max_attempts", "max_attempts", Topic.FAILURES,
             "Attempts, including the first. If all fail, the run is kept as a dead letter, which you can replay.  "
-            "[default: 3]",
+            "[default: 10, over about 45 minutes; 3 with frequent ticks, a short --start-deadline or a backoff option; "
+            "1 for shell.run and with --at-most-once]",
             written=(1, None)),
     Setting("retry.initial_backoff", "initial_backoff_ms", Topic.FAILURES,
-            "Delay before the second attempt.  [default: 1s]"),
+            "Delay before the second attempt.  [default: 2s; 1s with attempts or a backoff of your own]"),
     Setting("retry.max_backoff", "max_backoff_ms", Topic.FAILURES,
-            "Longest delay between attempts.  [default: 1h, or --initial-backoff if longer]"),
+            "Longest delay between attempts.  [default: 10m; with attempts or a backoff of your own 1h, or "
+            "--initial-backoff if longer]"),
     Setting("retry.multiplier", "multiplier", Topic.FAILURES,
-            "Factor by which an exponential delay grows with each attempt.  [default: 2]",
+            "Factor by which an exponential delay grows with each attempt.  "
+            "[default: 4; 2 with attempts or a backoff of your own]",
             option="--backoff-multiplier", written=(1, None)),
     Setting("retry.jitter", "backoff_jitter", Topic.FAILURES,
-            "Fraction by which each delay varies, 0 to 1.  [default: 0]",
+            "Fraction by which each delay varies, 0 to 1.  [default: 0.25; 0 with attempts or a backoff of your own]",
             option="--backoff-jitter"),
     Setting("retry.backoff", "backoff", Topic.FAILURES,
             "How the delay between attempts grows.  [default: exponential]"),

@@ -83,6 +83,7 @@ PRIORITY_MAX = 9
 
 # With a backoff capped at an hour, 10,000 attempts last more than a year, which amounts to retrying forever.
 MAX_ATTEMPTS_MAX = 10_000
+# The defaults here complete a policy that names its attempts or its backoff. For others, see inputs/default_retry.py.
 MAX_ATTEMPTS_DEFAULT = 3
 INITIAL_BACKOFF_DEFAULT_MS = SECOND_MS
 MAX_BACKOFF_DEFAULT_MS = HOUR_MS

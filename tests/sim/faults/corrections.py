@@ -81,7 +81,9 @@ class Corrections:
             for schedule in ({"cron": {"expression": "*/4 * * * * *"}}, {"interval": {"every": {"seconds": 5}}})
         ]
         for engine in [node.live.engine for node in self._nodes if node.is_responsive and node.leads]:
-            command = create_jobs_command(jobs, f"series {self._timeline.now_us}", engine.clock.wall_ms(), batch=True)
+            command = create_jobs_command(
+                jobs, f"series {self._timeline.now_us}", engine.clock.wall_ms(), batch=True, level=engine.machine.level
+            )
             engine.submit(command, len(jobs), lambda _result: None)
 
     def _set(self, node: SimNode, offset_ms: int) -> None:

@@ -48,7 +48,11 @@ class Outages:
             return
         known = engine.machine.counters.jobs
         jobs = [self._any_job() for _ in range(2 if known else 6)]
-        commands = [create_jobs_command(jobs, f"series {timeline.now_us}", engine.clock.wall_ms(), batch=True)]
+        commands = [
+            create_jobs_command(
+                jobs, f"series {timeline.now_us}", engine.clock.wall_ms(), batch=True, level=engine.machine.level
+            )
+        ]
         for job in range(1, known + 1):
             if kind := rng.choice(("cancel_job", "pause_job", "resume_job", "resume_job", None)):
                 commands.append(command_pb2.Command(**{kind: {"job": job}}))

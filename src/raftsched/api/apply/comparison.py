@@ -18,6 +18,7 @@ from raftsched.api.jobs.messages import comparable_message, job_message, timesta
 from raftsched.api.jobs.update import update_command
 from raftsched.common.schedule_owners import is_named_schedule
 from raftsched.inputs import delays, validate
+from raftsched.inputs.default_retry import ticks_often
 from raftsched.inputs.job_keys import refuse_key
 from raftsched.inputs.settings import job_settings, profile_bytes
 from raftsched.inputs.timing import interval_ms, schedule_of_cron
@@ -30,6 +31,7 @@ from raftsched.state.commands.update import check_payloads_kept
 from raftsched.state.queries.jobs import JobRecord, get_whole_job
 from raftsched.state.queries.search.executions import chain
 from raftsched.store import rows
+from raftsched.store.environment import level_of
 from raftsched.v1 import apply_pb2, job_pb2
 
 _MASK = sorted(
@@ -122,7 +124,7 @@ class Comparison:
         assert stored is not None
         refuse_output_fields(job)
         refuse_key(job)
-        self._stored, self._now_ms = stored, now_ms
+        self._stored, self._now_ms, self._level = stored, now_ms, level_of(ctx.view)
         asked = asked_times(job)
         before = asked if before is None else before
         self.job = with_stored_bounds(job, stored, before, now_ms)
@@ -142,7 +144,7 @@ class Comparison:
         depends = job.WhichOneof("schedule") in (None, "dependencies")
         rule = stored.profile.dependency_rule or job_pb2.DEPENDENCY_RULE_ALL_SUCCESS if depends else 0
         settings = job_settings(job, recurring=recurs(job), dependency_rule=rule)
-        serialized, labels = profile_bytes(settings), dict(job.labels)
+        serialized, labels = profile_bytes(settings, self._level, ticks_often(job)), dict(job.labels)
         profile = command_pb2.Profile.FromString(serialized)
         is_same = (profile, job.payload, labels) == (stored.profile, stored.payload, stored.row.labels)
         if is_same and not self.changes_schedule:
@@ -191,7 +193,7 @@ class Comparison:
             request.update_mask.paths.append(self.job.WhichOneof("schedule") or "")
         stored = job_message(self._stored)
         try:
-            update = update_command(stored, request, self._now_ms, ctx.find_calendar)
+            update = update_command(stored, request, self._now_ms, ctx.find_calendar, level=self._level)
         except InvalidField as error:
             error.field = error.field.removeprefix("job.")
             raise

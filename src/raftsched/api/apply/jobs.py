@@ -17,6 +17,7 @@ from raftsched.model.errors import JobStateForbids, NameTaken
 from raftsched.state.queries.backfills import running_backfill
 from raftsched.state.queries.jobs import JobRecord, find_job_by_name, get_job
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.environment import level_of
 from raftsched.store.jobs import dormancy, retirement_flags
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.v1 import apply_pb2, job_pb2
@@ -154,6 +155,8 @@ def _edges(upstreams: Sequence[int], rule: int, coming: Mapping[int, str]) -> di
 
 
 def _create_command(job: job_pb2.Job, ctx: PlanContext) -> command_pb2.Command:
-    builder = CommandBuilder(ctx.now_ms, ctx.find_calendar, ctx.schedules, may_have_ended=True)
+    builder = CommandBuilder(
+        ctx.now_ms, ctx.find_calendar, ctx.schedules, may_have_ended=True, level=level_of(ctx.view)
+    )
     builder.add(job)
     return builder.finish("", "")

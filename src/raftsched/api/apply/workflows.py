@@ -21,6 +21,7 @@ from raftsched.state.queries.jobs import JobRecord, find_job_by_name, get_job, g
 from raftsched.state.queries.workflow_runs import Graph
 from raftsched.state.queries.workflows import NodeRecord, list_nodes
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.environment import level_of
 from raftsched.store.jobs import declared_keys, job_table
 from raftsched.store.jobs.declarations import get_declaration, workflow_size
 from raftsched.v1 import apply_pb2, workflow_pb2
@@ -235,5 +236,11 @@ def _recurring_root(stored: Mapping[str, NodeRecord]) -> JobRecord | None:
 
 def _create_command(nodes: Nodes, ctx: PlanContext, *, takes_over: bool = False) -> command_pb2.Command:
     return create_workflow_command(
-        nodes, "unused", ctx.now_ms, ctx.find_calendar, takes_over=takes_over, may_have_ended=True
+        nodes,
+        "unused",
+        ctx.now_ms,
+        ctx.find_calendar,
+        takes_over=takes_over,
+        may_have_ended=True,
+        level=level_of(ctx.view),
     )

@@ -8,7 +8,7 @@ from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.inputs import validate
 from raftsched.inputs.job_keys import refuse_key
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.rules.children.journal import check_amendment
 from raftsched.v1 import child_pb2, execution_pb2, job_pb2
@@ -49,7 +49,9 @@ def spawn_command(request: child_pb2.SpawnChildrenRequest) -> command_pb2.Comman
     return command_pb2.Command(spawn_children=spawn)
 
 
-def page_of(jobs: Sequence[job_pb2.Job], parent: ParentSettings, now_ms: int) -> command_pb2.CreateJobs:
+def page_of(
+    jobs: Sequence[job_pb2.Job], parent: ParentSettings, now_ms: int, level: int = levels.HIGHEST
+) -> command_pb2.CreateJobs:
     """Completes one or more children with their parent's settings, and converts them like any batch."""
     batch = job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id="unused")
     labels = {key: value for key, value in parent.labels.items() if not key.startswith(_NOT_INHERITED)}
@@ -60,7 +62,7 @@ def page_of(jobs: Sequence[job_pb2.Job], parent: ParentSettings, now_ms: int) ->
         except InvalidField as error:
             error.field = f"jobs[{number}].{error.field}"
             raise
-    create = convert_request(batch, now_ms, no_calendar).create_jobs
+    create = convert_request(batch, now_ms, no_calendar, level).create_jobs
     # A repeated page is recognized by its spawn and offset, not by an idempotency key.
     create.key_namespace, create.key, create.fingerprint = "", "", b""
     return create

@@ -42,7 +42,7 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
         if jobs:
             parent = await self._parent(request, context)
             command.trace = parent.trace
-            convert = partial(commands.page_of, jobs, parent, self._wall_ms())
+            convert = partial(commands.page_of, jobs, parent, self._wall_ms(), self._gate.level)
             page = await run_until_abandoned(convert) if len(jobs) >= THREAD_FROM_JOBS else convert()
             command.spawn_children.create.CopyFrom(page)
         spawned = await self._gate.submit(command, context, ops=max(1, len(jobs)))

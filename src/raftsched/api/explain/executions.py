@@ -28,10 +28,6 @@ from raftsched.v1 import job_pb2
 from raftsched.v1.explain_pb2 import Explanation
 
 _ERROR_LENGTH = 200
-# Attempts that were all made within this time cannot outlast an ordinary outage.
-_QUICK_ATTEMPTS_MS = 60_000
-# Python's `App` does not give its long retries to jobs with a start deadline below this, nor to at-most-once jobs.
-_SHORT_DEADLINE_MS = 3_600_000
 # A job's start deadline limits how late an occurrence may start. The state does not record why one was missed, so the
 # explanation lists all possible causes.
 LATE_CAUSES = "before the job was saved, during a pause, behind an earlier run, or before a worker was free"
@@ -157,28 +153,7 @@ def _dead(ctx: ExplainContext, record: ExecutionRecord, subject: str) -> Explana
     remedy, command = dead_letter_advice(ctx, record, error_class)
     attempts = counted(row.attempt, "attempt")
     summary = f"{subject} failed on {ctx.at(row.changed_ms)} after {attempts}: {error_line(row.error)}"
-    if not row.replayed_as and (quick := _quick_attempts(ctx, record)):
-        remedy += f". {quick}"
     return make_explanation("FAILED", summary, remedy, command, error=row.error, error_class=error_class)
-
-
-def _quick_attempts(ctx: ExplainContext, record: ExecutionRecord) -> str:
-    """Returns advice if the dead letter has used up its retries within seconds, and otherwise ""."""
-    row = record.row
-    settings = ctx.profile(row.profile).message
-    if not 1 < settings.max_attempts <= row.failures:
-        return ""
-    # A flow counts its attempts anew after each step.
-    firsts = [one for one in attempts_of(ctx.view, record) if one.number == 1]
-    if not firsts or (took_ms := row.changed_ms - firsts[-1].leased_ms) >= _QUICK_ATTEMPTS_MS:
-        return ""
-    advice = (
-        f"Its {row.failures} attempts took only {rough_duration(max(took_ms, 1_000))}, so they cannot outlast an"
-        " outage. For that, give its `retry` policy more attempts and a longer backoff"
-    )
-    if ctx.profile(row.profile).at_most_once_grace_ms or 0 < settings.start_deadline_ms < _SHORT_DEADLINE_MS:
-        return advice
-    return f"{advice}; in Python, the default of `raftsched.App` lasts about 45 minutes"
 
 
 def _cancelled(

@@ -14,7 +14,7 @@ from collections import defaultdict, deque
 from collections.abc import Iterable, Sequence
 from functools import lru_cache, partial
 from hashlib import blake2b
-from itertools import compress, repeat
+from itertools import compress, count, repeat
 from typing import NamedTuple
 
 from raftsched.api.calls.abandonment import stop_if_abandoned
@@ -23,6 +23,7 @@ from raftsched.api.jobs.new_schedules import NewSchedules, Times
 from raftsched.api.schedules.jitter import AROUND, check_window
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.inputs import delays, job_keys, validate
+from raftsched.inputs.default_retry import ticks_often
 from raftsched.inputs.settings import (
     DEFAULT_NAMESPACE,
     ProfileTemplate,
@@ -32,7 +33,7 @@ from raftsched.inputs.settings import (
 from raftsched.inputs.timing import check_catch_up_interval, is_hashed_cron
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.batch_parts_pb2 import BatchParts, JobParts
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.model.wire_format import repeated
 from raftsched.state.rules.job_keys.checks import set_keys
@@ -53,6 +54,7 @@ _LENGTH = struct.Struct(">I")
 _ANY_KEY = "any"
 # A longer rest is not cached, which bounds the memory that requests can occupy.
 _MOST_CACHED_BYTES = 1_024
+_RECURRING = "cron", "interval"
 _TIED_TO_SCHEDULE = "start_delay", "end_delay", "max_delay", "catch_up_interval"
 
 
@@ -78,17 +80,28 @@ def create_jobs_command(
     find_calendar: FindCalendar = no_calendar,
     takes_over: bool = False,
     packed_from: bytes = b"",
+    level: int = levels.HIGHEST,
+    is_frequent: bool | None = None,
 ) -> command_pb2.Command:
     """Returns the command that atomically registers `jobs` (at least one), under the idempotency key `request_id`.
 
     The key is scoped to the first job's namespace. `now_ms` is this node's clock: it replaces a `run_at` in the past,
-    and cron ticks are computed from it. `find_calendar` looks up the calendars that schedules name. For `takes_over`,
-    see CommandBuilder. `packed_from` is the serialized BatchCreateJobsRequest, if the command may have the packed form.
+    and cron ticks are computed from it. `find_calendar` looks up the calendars that schedules name. `packed_from` is
+    the serialized BatchCreateJobsRequest, if the command may have the packed form. For the rest, see CommandBuilder.
 
     Raises InvalidField, whose field path starts with "jobs[i]." if `batch` is set, and with "job." otherwise.
     """
     validate.check_request_id(request_id)
-    new_builder = partial(CommandBuilder, now_ms, find_calendar, {}, takes_over=takes_over, allows_keys=True)
+    new_builder = partial(
+        CommandBuilder,
+        now_ms,
+        find_calendar,
+        {},
+        takes_over=takes_over,
+        allows_keys=True,
+        level=level,
+        is_frequent=is_frequent,
+    )
     builder = new_builder()
     try:
         builder.add_all(BatchParts.FromString(packed_from).jobs[:] if packed_from else parts_of(jobs))
@@ -125,6 +138,8 @@ class CommandBuilder:
         may_have_ended: bool = False,
         allows_keys: bool = False,
         caches_crons: bool = False,
+        level: int = levels.HIGHEST,
+        is_frequent: bool | None = None,
     ) -> None:
         """Starts an empty command.
 
@@ -137,7 +152,11 @@ class CommandBuilder:
         `may_have_ended` accepts a schedule that has no tick left before its absolute end time, and flags it as ended.
 
         `caches_crons` says that later commands are likely to repeat the cron schedules, as those of a batch are.
+
+        The cluster's `level` selects the default retry policy, together with whether a job `ticks_often`. `is_frequent`
+        answers that for all jobs, in place of their schedules.
         """
+        self._level, self._is_frequent = level, is_frequent
         self._caches_crons = caches_crons
         self._now_ms = now_ms
         self._allows_keys = allows_keys
@@ -149,6 +168,8 @@ class CommandBuilder:
         # The columns, with an item for each job. `_hashed_labels` has the labels as the fingerprint has them.
         self._shared: list[_Shared] = []
         self.profiles: list[bytes] = []
+        self._tenants: list[str] = []
+        self._concurrency_keys: list[str] = []
         self.names: list[str] = []
         self.payloads: list[bytes] = []
         self.job_keys: list[str] = []
@@ -184,6 +205,8 @@ class CommandBuilder:
         self.profiles += map(ProfileTemplate.filled, [one.template for one in shared], tenants, concurrency_keys)
         _check_texts(names, limits.NAME_MAX_LENGTH, "name")
         self._count_payloads(payloads)
+        self._tenants += tenants
+        self._concurrency_keys += concurrency_keys
         self.names += names
         self.payloads += payloads
         self.job_keys += keys
@@ -197,7 +220,9 @@ class CommandBuilder:
         """
         command = command_pb2.Command()
         create = command.create_jobs
-        indexes = {profile: index for index, profile in enumerate(dict.fromkeys(self.profiles))}
+        # The position of one job with each profile.
+        users = dict(zip(self.profiles, count()))
+        indexes = dict(zip(users, count()))
         profiles = [*map(indexes.__getitem__, self.profiles)]
         schedules, _, due_ms, _, policies, delayed, upstreams, positions = zip(*self._shared, strict=True)
         hashed = self._hashed_jobs(profiles)
@@ -224,7 +249,9 @@ class CommandBuilder:
         if any(self.job_keys):
             set_keys(create, self.job_keys, policies)
         # So far the fingerprint covers only each job's indexes into the lists of profiles and schedules.
-        hashed += map(_length_prefixed, (*map(str.encode, nodes), *indexes, *self._schedules.indexes))
+        shared, tenants, keys = self._shared, self._tenants, self._concurrency_keys
+        settings = [shared[at].template.hashed(tenants[at], keys[at]) for at in users.values()]
+        hashed += map(_length_prefixed, (*map(str.encode, nodes), *settings, *self._schedules.indexes))
         create.key_namespace, create.key = key_namespace, key
         create.fingerprint = _fingerprint(b"".join(hashed), self.job_keys, policies)
         return command
@@ -234,11 +261,19 @@ class CommandBuilder:
 
         Returns the requests, which still lack their request id, trace and audit record.
         """
-        columns = self._hashed_jobs(repeat(0)), self.profiles, self.job_keys, self._shared
+        columns = (
+            self._hashed_jobs(repeat(0)),
+            self.profiles,
+            self.job_keys,
+            self._shared,
+            self._tenants,
+            self._concurrency_keys,
+        )
         add = many.requests.add
         requests = [add() for _ in self._shared]
-        for request, hashed, profile, key, shared in zip(requests, *columns, strict=True):
-            request.fingerprint = _fingerprint(hashed + _length_prefixed(profile), (key,), (shared.key_policy,))
+        for request, hashed, profile, key, shared, tenant, concurrency_key in zip(requests, *columns, strict=True):
+            settings = shared.template.hashed(tenant, concurrency_key)
+            request.fingerprint = _fingerprint(hashed + _length_prefixed(settings), (key,), (shared.key_policy,))
             request.profile = profile
             if shared.is_delayed:
                 request.is_delayed = True
@@ -260,11 +295,11 @@ class CommandBuilder:
         """Returns each job's input to the fingerprint, without its upstreams."""
         columns = self._shared, map(str.encode, self.names), self.payloads, self._label_counts, self._hashed_labels
         return [
-            _FINGERPRINT_JOB.pack(at, one.schedule, one.asked_ms, len(name), len(payload), count)
+            _FINGERPRINT_JOB.pack(at, one.schedule, one.asked_ms, len(name), len(payload), label_count)
             + name
             + payload
             + labels
-            for at, one, name, payload, count, labels in zip(profiles, *columns, strict=False)
+            for at, one, name, payload, label_count, labels in zip(profiles, *columns, strict=False)
         ]
 
     def _add_rest(
@@ -276,7 +311,12 @@ class CommandBuilder:
         """
         stop_if_abandoned()
         is_shared = kind not in ("", "dependencies") and seed is None and len(rest) <= _MOST_CACHED_BYTES
-        if not is_shared or not (settings := _independent_settings(rest, kind)):
+        is_frequent = kind in _RECURRING and self._is_frequent
+        if is_frequent is None:
+            is_frequent = (_ticks_often if len(schedule) <= _MOST_CACHED_BYTES else _ticks_often.__wrapped__)(
+                kind, schedule
+            )
+        if not is_shared or not (settings := _independent_settings(rest, kind, self._level, is_frequent)):
             return self._add_whole(_whole_job(rest, kind, schedule, seed), waits_for)
         template, policy, namespace = settings
         if (times := self._times.get(asked := (kind, schedule, namespace))) is None:
@@ -292,7 +332,9 @@ class CommandBuilder:
             bounds, job = delays.bounds_of(job), delays.with_times(job, self._now_ms)
         schedule, *_ = times = self._schedules.add(job, bounds, waits_for)
         rule, positions = (0, ()) if waits_for is None else (waits_for.rule, waits_for.positions)
-        template = profile_template(job_settings(job, recurring=schedule != 0, dependency_rule=rule).common)
+        common = job_settings(job, recurring=schedule != 0, dependency_rule=rule).common
+        is_frequent = ticks_often(job) if self._is_frequent is None else self._is_frequent
+        template = profile_template(common, self._level, is_frequent)
         if schedule and job.HasField("catch_up_interval"):
             check_catch_up_interval(job)
         if schedule and job.jitter_mode == AROUND:
@@ -322,8 +364,8 @@ class CommandBuilder:
         first, maps = len(self._label_counts), [job.labels for job in jobs]
         self._label_counts += (counts := [*map(len, maps)])
         self._hashed_labels += [b""] * len(jobs)
-        if (count := max(counts)) > (most := limits.LABELS_MAX_COUNT):
-            raise InvalidField(f"{count} are too many; at most {most} are allowed", field="labels", limit=str(most))
+        if (given := max(counts)) > (most := limits.LABELS_MAX_COUNT):
+            raise InvalidField(f"{given} are too many; at most {most} are allowed", field="labels", limit=str(most))
         for at, labels in compress(enumerate(maps, first), counts):
             for key in labels:
                 by_key[key][at] = labels[key]
@@ -355,11 +397,18 @@ def _seeds(kinds: Sequence[str], schedules: Sequence[bytes], names: Sequence[str
 
 
 @lru_cache(maxsize=16_384)
-def _independent_settings(rest: bytes, kind: str) -> tuple[ProfileTemplate, bytes, str] | None:
+def _ticks_often(kind: str, schedule: bytes) -> bool:
+    return ticks_often(_whole_job(b"", kind, schedule))
+
+
+@lru_cache(maxsize=16_384)
+def _independent_settings(
+    rest: bytes, kind: str, level: int, is_frequent: bool
+) -> tuple[ProfileTemplate, bytes, str] | None:
     """Returns a rest's profile template, key policy and namespace, or None if its checks need the schedule."""
     job = _whole_job(rest, kind, b"")
     policy = _checked_policy(job)
-    template = profile_template(job_settings(job, recurring=kind in ("cron", "interval")).common)
+    template = profile_template(job_settings(job, recurring=kind in _RECURRING).common, level, is_frequent)
     is_tied = job.jitter_mode == AROUND or any(map(job.HasField, _TIED_TO_SCHEDULE))
     return None if is_tied else (template, policy, job.namespace)
 

@@ -16,7 +16,7 @@ from raftsched.api.schedules.recurrence import calendars_for, has_exclusions, no
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.inputs.validate import SEND_LESS
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.state.rules.occurrences.calendars import FindCalendar, calendar_finder, or_empty
 from raftsched.state.rules.requests.idempotency_keys import first_used_ms
@@ -32,14 +32,15 @@ _MAX_APPLY_DELAY_MS = limits.MINUTE_MS
 # The size limit of a whole command, including names and labels. The margin is for the fields that the core thread adds.
 COMMAND_MAX_BYTES = limits.BATCH_MAX_BYTES - 1_024
 
-# Builds a command, given the current time and a calendar lookup.
-Convert = Callable[[int, FindCalendar], command_pb2.Command]
+# Builds a command, given the current time, a calendar lookup and the cluster's level.
+Convert = Callable[[int, FindCalendar, int], command_pb2.Command]
 
 
 def convert_request(
     request: job_pb2.CreateJobRequest | job_pb2.BatchCreateJobsRequest,
     now_ms: int,
     find: FindCalendar,
+    level: int = levels.HIGHEST,
     naming: command_pb2.Naming | None = None,
 ) -> command_pb2.Command:
     """Validates a create request as of `now_ms`, and returns its command. Raises InvalidField.
@@ -57,7 +58,9 @@ def convert_request(
         # bound that of the rows.
         packed = b""
     try:
-        command = create_jobs_command(jobs, request_id, now_ms, batch=batch, find_calendar=find, packed_from=packed)
+        command = create_jobs_command(
+            jobs, request_id, now_ms, batch=batch, find_calendar=find, packed_from=packed, level=level
+        )
     except RaftschedError:
         refuse_unknown_fields(request)
         raise
@@ -91,14 +94,15 @@ async def creation_command(
 
     def made_now() -> command_pb2.Command:
         if not has_calendars:
-            return convert(now_ms, no_calendar)
+            return convert(now_ms, no_calendar, gate.level)
         with calendars_for(jobs, store) as find:
-            return convert(now_ms, find)
+            return convert(now_ms, find, gate.level)
 
     def made_as_of(then_ms: int) -> command_pb2.Command:
         with store.read() as view:
-            return convert(then_ms, or_empty(calendar_finder(view)))
+            return convert(then_ms, or_empty(calendar_finder(view)), gate.level)
 
+    await gate.wait_for_level(context)
     if has_calendars:
         await gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
     try:

@@ -26,6 +26,7 @@ from raftsched.dispatch.pending import BULKY_BYTES
 from raftsched.inputs.job_keys import batch_cost
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import (
     IdempotencyConflict,
     InvalidField,
@@ -85,7 +86,7 @@ class Creator:
             await admission.enter(sends[0].job.namespace or DEFAULT_NAMESPACE, cost, remaining_s(context))
         try:
             queues = await allowed_queues(self._gate, context, [send.job for send in sends]) if has_keys else ()
-            if are_one_offs and not has_bulky and not self._gate.may_refuse():
+            if are_one_offs and not has_bulky and not self._gate.may_refuse() and self._gate.level >= levels.LOWEST:
                 applied = await self._batches.submit(sends, queues, context)
             else:
                 applied = await self._submit_each(sends, queues, context)

@@ -2,12 +2,13 @@
 
 from raftsched.api.schedules.recurrence import cron_difference
 from raftsched.inputs import delays, validate
+from raftsched.inputs.default_retry import ticks_often
 from raftsched.inputs.settings import (
     job_settings,
     profile_bytes,
 )
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import cron_input, limits
+from raftsched.model import cron_input, levels, limits
 from raftsched.model.job_settings import SETTINGS
 from raftsched.v1 import job_pb2
 
@@ -26,8 +27,8 @@ def job_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:
         # The other fields of a job with a key may come from another create.
         return [name for name in ("handler", "key") if getattr(stored, name) != getattr(requested, name)]
     schedule = _schedule_difference(stored, _as_first_asked(requested, stored))
-    before, after = _profile(stored), _profile(requested)
-    names = [one.name for one in SETTINGS if getattr(before, one.stored) != getattr(after, one.stored)]
+    # The first request may have had the default retry policy of either level.
+    names = min((_setting_difference(stored, requested, level) for level in (levels.HIGHEST, levels.LOWEST)), key=len)
     if schedule == ["schedule"]:
         # The kinds of schedule differ, such as one-off and cron. The overlap and catch-up policies have different
         # defaults for each kind, so do not list them as further differences.
@@ -38,9 +39,14 @@ def job_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:
     return names + schedule
 
 
-def _profile(job: job_pb2.Job) -> command_pb2.Profile:
+def _setting_difference(stored: job_pb2.Job, requested: job_pb2.Job, level: int) -> list[str]:
+    before, after = _profile(stored, level), _profile(requested, level)
+    return [one.name for one in SETTINGS if getattr(before, one.stored) != getattr(after, one.stored)]
+
+
+def _profile(job: job_pb2.Job, level: int) -> command_pb2.Profile:
     settings = job_settings(job, recurring=job.WhichOneof("schedule") in ("cron", "interval"))
-    return command_pb2.Profile.FromString(profile_bytes(settings))
+    return command_pb2.Profile.FromString(profile_bytes(settings, level, ticks_often(job)))
 
 
 def _as_first_asked(requested: job_pb2.Job, stored: job_pb2.Job) -> job_pb2.Job:

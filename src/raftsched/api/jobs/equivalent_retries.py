@@ -23,6 +23,9 @@ from raftsched.store.meta import meta_keys
 from raftsched.store.records import tombstones
 from raftsched.v1 import job_pb2, workflow_pb2
 
+# A job that is due at once gets its time from the node that converts it, and its creation time from the leader.
+_USUAL_SKEW_MS = 100
+
 
 def describes_jobs(
     view: View,
@@ -108,11 +111,10 @@ def _describes(job: job_pb2.Job, record: WholeJob, slack_ms: int) -> bool:
         return False
     if timed.HasField("run_at"):
         run_at_ms = timestamp_ms(timed.run_at, "run_at")
-        # A requested `run_at` in the past was stored as the job's creation time, so any earlier time matches too. A
-        # retry with such a time is normally recognized by the request's hash, without this comparison. The hashes
-        # differ if another job in the request has a delay, which the client had converted to an absolute time for the
-        # first request.
-        return run_at_ms == record.row.scheduled_for_ms or (slack_ms > 0 and run_at_ms <= record.row.created_ms)
+        # A requested `run_at` in the past was stored as the job's creation time, so any earlier time matches too. The
+        # hashes of two such requests differ if only one spells out the default retry policy.
+        was_due = slack_ms > 0 or record.row.scheduled_for_ms <= record.row.created_ms + _USUAL_SKEW_MS
+        return run_at_ms == record.row.scheduled_for_ms or (was_due and run_at_ms <= record.row.created_ms)
     if timed.interval.HasField("start"):
         return _may_be_first_tick(timestamp_ms(timed.interval.start, "start"), record)
     return True

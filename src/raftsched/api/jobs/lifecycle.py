@@ -24,7 +24,9 @@ from raftsched.model.errors import EtagMismatch, InvalidField, JobNotFound, Raft
 from raftsched.state.queries.jobs import AnyJob, get_job, get_listed_job, get_whole_job
 from raftsched.state.results import Triggered
 from raftsched.state.rules.requests.request_ids import was_applied
+from raftsched.store import keys
 from raftsched.store.environment import View
+from raftsched.store.jobs.schedule_records import is_saved_by_name
 from raftsched.store.records import tombstones
 from raftsched.v1 import job_pb2
 
@@ -107,8 +109,18 @@ class JobLifecycle:
         jobs = (stored, request.job)
 
         def make() -> command_pb2.UpdateJob | None:
+            with self._core.store.read() as view:
+                is_named = is_saved_by_name(view, keys.pack_id(stored.id), stored.namespace, stored.name)
             with calendars_for(jobs, self._core.store) as find:
-                return update_command(stored, request, self._wall_ms(), find, tick_ms=tick_ms)
+                return update_command(
+                    stored,
+                    request,
+                    self._wall_ms(),
+                    find,
+                    tick_ms=tick_ms,
+                    level=self._gate.level,
+                    is_named_schedule=is_named,
+                )
 
         return await asyncio.to_thread(make) if has_exclusions(jobs) else make()
 

@@ -112,7 +112,7 @@ class SendBatches:
 
     async def _submit_all(self, calls: Sequence[_Call]) -> list[Applied]:
         command, sends = command_pb2.Command(), [(call, send) for call in calls for send in call.sends]
-        converted = _convert(sends, self._wall_ms(), command.create_many)
+        converted = _convert(sends, self._wall_ms(), self._gate.level, command.create_many)
         applied: Sequence[Applied] = ()
         if valid := [one for one in converted if isinstance(one, tuple)]:
             timeout_s = max([call.timeout_s for call in calls])
@@ -123,16 +123,16 @@ class SendBatches:
 
 
 def _convert(
-    sends: Sequence[tuple[_Call, Send]], now_ms: int, many: command_pb2.CreateMany
+    sends: Sequence[tuple[_Call, Send]], now_ms: int, level: int, many: command_pb2.CreateMany
 ) -> list[_Valid | RaftschedError]:
     """Adds a request for each valid send, and returns the errors of the others. Those are found by bisection."""
-    builder = CommandBuilder(now_ms, allows_keys=True)
+    builder = CommandBuilder(now_ms, allows_keys=True, level=level)
     try:
         request_ids = [_checked_id(send.request) for _, send in sends]
         builder.add_all(parts_of_serialized([send.serialized_job for _, send in sends]))
     except RaftschedError:
         if half := len(sends) // 2:
-            return _convert(sends[:half], now_ms, many) + _convert(sends[half:], now_ms, many)
+            return _convert(sends[:half], now_ms, level, many) + _convert(sends[half:], now_ms, level, many)
         return [_error_of(sends[0][1].request, now_ms)]
     columns = sends, builder.names, request_ids, builder.finish_each(many)
     for (call, send), name, request_id, request in zip(*columns, strict=True):

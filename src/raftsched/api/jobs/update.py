@@ -14,12 +14,13 @@ from raftsched.api.jobs.partial_updates import with_whole_fields
 from raftsched.api.schedules.jitter import AROUND, check_new_window
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.common.descriptors import is_list
+from raftsched.inputs import default_retry
 from raftsched.inputs.delays import with_times
 from raftsched.inputs.job_keys import POLICY_FIELDS
 from raftsched.inputs.occurrence_settings import overlap_policy
 from raftsched.inputs.timing import resolve_hashed
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.job_settings import SETTINGS, JobKind
 from raftsched.state.rules.occurrences.calendars import FindCalendar
@@ -68,14 +69,18 @@ def update_command(
     find_calendar: FindCalendar = no_calendar,
     *,
     tick_ms: int = 0,
+    level: int = levels.HIGHEST,
+    is_named_schedule: bool = False,
 ) -> command_pb2.UpdateJob | None:
     """Returns the command that applies the update to `stored`, or None if nothing would change.
 
     `tick_ms` is the stored job's next tick. It is passed separately because a paused job's message has no
-    `next_run_time`. Raises InvalidField, with a field path that starts with "job." or "update_mask".
+    `next_run_time`. The cluster's `level` and `is_named_schedule` select the default retry policy. Raises InvalidField,
+    with a field path that starts with "job." or "update_mask".
     """
     with within("job"):
         timed = job_pb2.UpdateJobRequest(job=with_times(request.job, now_ms), update_mask=request.update_mask)
+    resets_attempts = "retry.max_attempts" in request.update_mask.paths and not request.job.retry.max_attempts
     request = with_whole_fields(stored, timed, tick_ms, now_ms)
     names = _checked_names(request)
     if "payload" in names and request.job.omitted_payload_bytes and not request.job.payload:
@@ -96,6 +101,15 @@ def update_command(
         wanted.ClearField("at_most_once_grace")
     with within("job"):
         resolve_hashed(wanted)
+    was_frequent, is_frequent = (not is_named_schedule and default_retry.ticks_often(job) for job in (stored, wanted))
+    if level >= levels.LONG_RETRIES:
+        attempts = default_retry.default_attempts(wanted, is_frequent=is_frequent).max_attempts
+        keeps_default = "retry" not in names and default_retry.has_default(stored, is_frequent=was_frequent)
+        if resets_attempts:
+            wanted.retry.max_attempts = attempts
+        elif keeps_default and attempts < stored.retry.max_attempts:
+            # A job that now starts at most once, for example, must not keep ten attempts that nobody has asked for.
+            default_retry.reset_to_default(wanted.retry)
     names_schedule = any(name in _SCHEDULES for name in names)
     # Giving a COMPLETED job a schedule restarts it, even if the schedule is the same as before.
     restarts = names_schedule and stored.state == job_pb2.JOB_STATE_COMPLETED
@@ -117,7 +131,14 @@ def update_command(
     if not changes_payload:
         wanted.ClearField("payload")
     command = create_jobs_command(
-        [wanted], _UNUSED_KEY, now_ms, batch=False, find_calendar=find_calendar, takes_over=changes_schedule
+        [wanted],
+        _UNUSED_KEY,
+        now_ms,
+        batch=False,
+        find_calendar=find_calendar,
+        takes_over=changes_schedule,
+        level=level,
+        is_frequent=is_frequent,
     )
     settings = command.create_jobs
     for unused in ("key", "key_namespace", "fingerprint", "job_keys"):

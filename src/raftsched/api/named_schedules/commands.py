@@ -11,6 +11,7 @@ from raftsched.api.named_schedules.edits import Edit
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.batch_parts_pb2 import JobParts
 from raftsched.internal.v1.command_pb2 import ScheduleEdit
+from raftsched.model import levels
 from raftsched.model.errors import RaftschedError
 from raftsched.state.results import Result, ScheduleOutcome, SchedulesChanged
 from raftsched.state.rules.occurrences.calendars import FindCalendar
@@ -38,7 +39,9 @@ class Applied(NamedTuple):
     jobs: Sequence[tuple[int, int | None]]
 
 
-def command_of(portions: Sequence[Portion], now_ms: int, find: FindCalendar) -> command_pb2.Command:
+def command_of(
+    portions: Sequence[Portion], now_ms: int, find: FindCalendar, level: int = levels.HIGHEST
+) -> command_pb2.Command:
     """Validates the jobs of the edits, and returns the command. Raises InvalidField."""
     command = command_pb2.Command()
     change, edits = command.change_schedules, [edit for one in portions for edit in one.edits]
@@ -59,7 +62,7 @@ def command_of(portions: Sequence[Portion], now_ms: int, find: FindCalendar) -> 
             )
     if with_jobs := [one for one in edits if one.job]:
         try:
-            builder = _builder_with(with_jobs, now_ms, find)
+            builder = _builder_with(with_jobs, now_ms, find, level)
         except RaftschedError:
             for portion in portions:
                 _raise_first_error(portion.edits, portion.offset, now_ms, find)
@@ -73,8 +76,13 @@ def command_of(portions: Sequence[Portion], now_ms: int, find: FindCalendar) -> 
     return command
 
 
-def _builder_with(edits: Sequence[Edit], now_ms: int, find: FindCalendar) -> CommandBuilder:
-    builder = CommandBuilder(now_ms, find, takes_over=True, may_have_ended=True, caches_crons=True)
+def _builder_with(
+    edits: Sequence[Edit], now_ms: int, find: FindCalendar, level: int = levels.HIGHEST
+) -> CommandBuilder:
+    # A named schedule has its task's retry policy, however often it ticks.
+    builder = CommandBuilder(
+        now_ms, find, takes_over=True, may_have_ended=True, caches_crons=True, level=level, is_frequent=False
+    )
     if jobs := [JobParts.FromString(one.job) for one in edits if one.job]:
         builder.add_all(jobs)
     return builder

@@ -46,7 +46,7 @@ _USUALLY_SHARED = [
 ]
 
 
-def check_task(task: job_pb2.TaskSettings, namespace: str, field: str) -> Profile:
+def check_task(task: job_pb2.TaskSettings, namespace: str, field: str, level: int) -> Profile:
     """Returns the profile of a job with only the task's settings. Raises InvalidField."""
     with within(field):
         validate.check_text(task.version, TASK_VERSION_MAX_LENGTH, "version")
@@ -57,7 +57,7 @@ def check_task(task: job_pb2.TaskSettings, namespace: str, field: str) -> Profil
         if others := {one.name for one, _ in task.job.ListFields()} - TASK_SETTINGS - {"namespace", "handler"}:
             raise InvalidField("is not a setting that a task gives to its schedules", field=min(others))
         task.job.namespace = namespace
-        return Profile.FromString(profile_bytes(job_settings(task.job, recurring=True)))
+        return Profile.FromString(profile_bytes(job_settings(task.job, recurring=True), level))
 
 
 def plan_page(

@@ -18,7 +18,7 @@ from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1.command_pb2 import Once
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField, PermissionDenied
-from raftsched.store.environment import View
+from raftsched.store.environment import View, level_of
 from raftsched.store.jobs import declared_keys
 from raftsched.v1 import job_pb2
 
@@ -85,7 +85,7 @@ class NamedSchedules:
         self, request: job_pb2.RefreshSchedulesRequest, context: RpcContext
     ) -> job_pb2.RefreshSchedulesResponse:
         request.namespace = _checked_namespace(request.namespace)
-        refreshing.check_task(request.task, request.namespace, "task")
+        refreshing.check_task(request.task, request.namespace, "task", self._gate.level)
         for at, name in enumerate(request.settings):
             if name not in refreshing.TASK_SETTINGS:
                 known = ", ".join(sorted(refreshing.TASK_SETTINGS))
@@ -115,7 +115,10 @@ class NamedSchedules:
         def read(view: View) -> job_pb2.CheckSchedulesResponse:
             needs = [
                 refreshing.needs_of(
-                    view, groups_of, task.version, refreshing.check_task(task, namespace, f"tasks[{at}]")
+                    view,
+                    groups_of,
+                    task.version,
+                    refreshing.check_task(task, namespace, f"tasks[{at}]", level_of(view)),
                 )
                 for at, task in enumerate(request.tasks)
             ]

@@ -59,6 +59,7 @@ class Submitter:
         self, namespace: str, edits: Sequence[Edit], context: RpcContext
     ) -> command_pb2.ScheduleRequest:
         """Returns what all portions of a call have in common."""
+        await self._gate.wait_for_level(context)
         if not (queues := await allowed_queues(self._gate, context, ())):
             # If roles are only observed, this records what the state machine would refuse.
             await require_queues(context, partial(_started_jobs, namespace, edits))
@@ -105,7 +106,9 @@ class Submitter:
     async def _submit_alone(self, portion: Portion, context: RpcContext, *, is_slow: bool) -> Applied:
         def convert() -> command_pb2.Command:
             with self._gate.core.store.read() as view:
-                return self._with_disk_state(command_of([portion], self._wall_ms(), calendar_finder(view)))
+                return self._with_disk_state(
+                    command_of([portion], self._wall_ms(), calendar_finder(view), self._gate.level)
+                )
 
         count = len(portion.edits)
         command = await run_until_abandoned(convert) if is_slow or count >= THREAD_FROM_JOBS else convert()
@@ -139,7 +142,7 @@ class Submitter:
             return
         try:
             try:
-                command = self._with_disk_state(command_of(portions, self._wall_ms(), no_calendar))
+                command = self._with_disk_state(command_of(portions, self._wall_ms(), no_calendar, self._gate.level))
             except RaftschedError:
                 if not (half := len(calls) // 2):
                     raise

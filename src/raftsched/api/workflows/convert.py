@@ -14,7 +14,7 @@ from raftsched.inputs import validate
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.inputs.timing import is_hashed_cron, resolve_hashed
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.dag import check_upstream_rule, topological_order, upstream_positions
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.state.rules.occurrences.calendars import FindCalendar
@@ -31,6 +31,7 @@ def create_workflow_command(
     *,
     takes_over: bool = False,
     may_have_ended: bool = False,
+    level: int = levels.HIGHEST,
 ) -> command_pb2.Command:
     """Returns the command that atomically registers a job for each step, under the idempotency key `request_id`.
 
@@ -41,7 +42,7 @@ def create_workflow_command(
     """
     validate.check_request_id(request_id)
     names, upstreams = check_graph(nodes)
-    builder = CommandBuilder(now_ms, find_calendar, takes_over=takes_over, may_have_ended=may_have_ended)
+    builder = CommandBuilder(now_ms, find_calendar, takes_over=takes_over, may_have_ended=may_have_ended, level=level)
     for number, node in enumerate(nodes):
         waits_for = None
         if upstreams[number]:

@@ -41,9 +41,9 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
     ) -> workflow_pb2.CreateWorkflowResponse:
         request_id = key_of(request)
 
-        def convert(now_ms: int, find: FindCalendar) -> command_pb2.Command:
+        def convert(now_ms: int, find: FindCalendar, level: int) -> command_pb2.Command:
             refuse_unknown_fields(request)
-            return create_workflow_command(request.nodes, request_id, now_ms, find)
+            return create_workflow_command(request.nodes, request_id, now_ms, find, level=level)
 
         jobs = [node.job for node in request.nodes]
         command = await creation_command(self._gate, context, convert, jobs, request.request_id, self._wall_ms())

@@ -14,9 +14,12 @@ from raftsched.celery.failures import failure
 from raftsched.celery.internals import BeatEntry
 from raftsched.celery.options import Options
 from raftsched.celery.protocol import End, Outcome
-from raftsched.client import JobSpec
+from raftsched.client import JobSpec, RetryPolicy
 
 logger = logging.getLogger(__name__)
+
+# Beat does not send a tick again later, so a tick gets only a few quick attempts.
+_RETRY = RetryPolicy(max_attempts=3)
 
 
 class PlainEntries:
@@ -69,7 +72,9 @@ class PlainEntries:
         if fields.get("last_run_at") is not None:
             raise NeedsBeat("it sets last_run_at")
         about = {"entry": name, "task": str(entry.task)}
-        self.schedules[job] = JobSpec(job, name=job, queue=self.names.queue, payload=about, **timing_of(entry.schedule))
+        self.schedules[job] = JobSpec(
+            job, name=job, queue=self.names.queue, payload=about, retry=_RETRY, **timing_of(entry.schedule)
+        )
 
     def warn(self) -> None:
         """Says what a worker runs, and what it does not. A worker's default log level shows nothing below warnings."""

@@ -119,7 +119,7 @@ class KeptOptions:
         """Returns the values of the omitted options that can be read from the job."""
         spec, shell = job.spec, job.shell
         values = {name: getattr(spec, name, None) for name in self._omitted}
-        values |= {"user": shell.user, "max_attempts": (spec.retry or RetryPolicy()).max_attempts}
+        values |= {"user": shell.user, "max_attempts": (spec.retry or RetryPolicy()).max_attempts or 1}
         # A deadline that is the default stays the default, so that it follows a new jitter.
         jitter = spec.jitter if isinstance(spec.jitter, timedelta) else timedelta()
         is_default = spec.start_deadline == START_DEADLINE + jitter

@@ -5,6 +5,7 @@ The policy means what it means for a job. The cluster's side of that is in model
 
 import math
 import random
+from dataclasses import replace
 from datetime import timedelta
 
 from raftsched.client.errors import InvalidField
@@ -12,7 +13,7 @@ from raftsched.client.flows.sleeps import YEAR
 from raftsched.client.messages.convert import set_retry
 from raftsched.client.messages.failure_reports import Report
 from raftsched.client.messages.fields import require, within
-from raftsched.client.types.policies import RetryPolicy
+from raftsched.client.types.policies import LONG_RETRY, RetryPolicy
 from raftsched.v1 import job_pb2
 
 # The defaults and limits of RetryPolicy in job.proto.
@@ -28,6 +29,10 @@ class StepPolicy:
 
     def __init__(self, policy: RetryPolicy) -> None:
         require(policy, RetryPolicy, "retry")
+        if policy.initial_backoff is None:
+            policy = replace(
+                LONG_RETRY, max_elapsed=policy.max_elapsed, non_retryable_errors=policy.non_retryable_errors
+            )
         with within("retry"):
             set_retry(given := job_pb2.RetryPolicy(), policy)
             self.max_attempts = given.max_attempts or _DEFAULT_ATTEMPTS

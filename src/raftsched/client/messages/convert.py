@@ -357,14 +357,12 @@ def set_retry(message: job_pb2.RetryPolicy, retry: values.RetryPolicy) -> None:
         raise InvalidField("must be at least 1, which means no retries", field="max_attempts")
     if retry.multiplier == 0:
         raise InvalidField("must be at least 1, which means a constant delay", field="multiplier")
-    assign(message, "max_attempts", retry.max_attempts)
-    set_duration(message.initial_backoff, retry.initial_backoff, "initial_backoff")
-    if retry.max_backoff is not None:
-        set_duration(message.max_backoff, retry.max_backoff, "max_backoff")
-    assign(message, "multiplier", retry.multiplier)
-    assign(message, "jitter", retry.jitter)
-    if retry.backoff is not values.Backoff.UNSPECIFIED:
+    for name in ("max_attempts", "multiplier", "jitter"):
+        if (number := getattr(retry, name)) is not None:
+            assign(message, name, number)
+    for name in ("initial_backoff", "max_backoff", "max_elapsed"):
+        if (duration := getattr(retry, name)) is not None:
+            set_duration(getattr(message, name), duration, name)
+    if retry.backoff is not None and retry.backoff is not values.Backoff.UNSPECIFIED:
         assign(message, "backoff", f"BACKOFF_{member_name(values.Backoff, retry.backoff, 'backoff')}")
-    if retry.max_elapsed is not None:
-        set_duration(message.max_elapsed, retry.max_elapsed, "max_elapsed")
     extend(message, "non_retryable_errors", retry.non_retryable_errors)

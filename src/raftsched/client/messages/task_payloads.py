@@ -19,7 +19,8 @@ from raftsched.v1 import job_pb2
 Path = tuple[Any, ...]
 # In a path: every item of a set, or every key of a mapping.
 EVERY_ITEM = None
-# Where a job's retry policy comes from: one of the application's defaults (see DefaultRetry), or the job's settings.
+# Where a job's retry policy comes from: the application's default, one of the cluster's shorter defaults (see
+# default_retry.py), or the job's settings. Outbox rows store these words.
 RetrySource = Literal["usual", "quick", "own"]
 
 _PREFIX = "task:"

@@ -14,7 +14,7 @@ from raftsched.client.errors import InvalidField
 from raftsched.client.internal.app_rpc import AppRpc
 from raftsched.client.messages import convert
 from raftsched.client.messages.convert_schedules import upstream_keys
-from raftsched.client.messages.default_retry import default_source, ticks_often
+from raftsched.client.messages.default_retry import default_source
 from raftsched.client.messages.fields import build, checked_request_id, require
 from raftsched.client.messages.task_payloads import known_tasks
 from raftsched.client.tasks.body import Body
@@ -59,9 +59,8 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
         self._request_id: str | None = None
         self._sender: Sender | None = None
         self._schedule = _schedule(body, settings)
-        self._ticks_often = ticks_often(self._schedule)
         # Which of the application's retry policies the sends of this copy of the task get, if they have no other.
-        self._default_source = default_source(settings, ticks_often=self._ticks_often)
+        self._default_source = default_source(settings)
         self._templates = Templates(TaskDefaults(self.name, settings, origin, self._default_source), settings, ())
         known_tasks[self.name] = body
         _defined[self.name] = self
@@ -71,7 +70,8 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
         """The spec of the task's recurring job, which has the task's name; None without `cron` or `every`."""
         if self._schedule is None or self._schedule.retry is not None:
             return self._schedule
-        return replace(self._schedule, retry=self._templates.defaults.default_retry())
+        source = default_source(self._templates.defaults.settings, self._schedule)
+        return replace(self._schedule, retry=self._origin._default_retry.policy(source))
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R_co:
         return cast("R_co", self._body.function(*args, **kwargs))
@@ -155,7 +155,7 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
             for name in KeySettings.__optional_keys__ - given.keys():
                 other._settings.pop(name, None)
         convert.job_message(JobSpec(self.name, **_without_key_function(_with_upstream_ids(other._settings))), "")
-        other._default_source = default_source(other._settings, ticks_often=self._ticks_often)
+        other._default_source = default_source(other._settings)
         if "labels" in given:
             other._settings["labels"] = {**(self._settings.get("labels") or {}), **(given["labels"] or {})}
         labels = (f"labels.{key}" for key in given.get("labels") or ())

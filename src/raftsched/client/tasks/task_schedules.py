@@ -21,7 +21,7 @@ from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.named_schedules import OutgoingSchedule
 from raftsched.client.tasks.sending import Origin, Sender
 from raftsched.client.tasks.settings import NamedScheduleSettings, SharedSettings, require_known
-from raftsched.client.types.values import Job, JobSpec, RetryPolicy
+from raftsched.client.types.values import Job, JobSpec
 from raftsched.v1 import job_pb2
 
 if TYPE_CHECKING:
@@ -41,24 +41,23 @@ class TaskDefaults:
     """The settings that a task gives to its named schedules. All copies of the task share it."""
 
     def __init__(self, handler: str, settings: Mapping[str, Any], origin: Origin, default_source: RetrySource) -> None:
-        self._handler, self._settings = handler, _shared(settings)
+        self._handler, self.settings = handler, _shared(settings)
         self._origin, self.default_source = origin, default_source
         self.encoder = convert.JobEncoder("")
 
-    def default_retry(self) -> RetryPolicy | None:
-        """Returns the policy that the application gives to this task."""
-        return self._origin._default_retry.policy(self.default_source)
-
     def with_retry(self, settings: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the settings with the task's default retry policy, if they have none."""
-        return {**settings, "retry": self.default_retry()} if settings.get("retry") is None else {**settings}
+        return {
+            **settings,
+            "retry": settings.get("retry") or self._origin._default_retry.policy(self.default_source),
+        }
 
     @cached_property
     def message(self) -> job_pb2.TaskSettings:
-        settings = {**self.with_retry(self._settings), "labels": {}}
+        settings = {**self.with_retry(self.settings), "labels": {}}
         job = convert.job_message(JobSpec(self._handler, **settings), "", needs_schedule=False)
         # Labels are hashed apart, because protobuf serializes a map in an order that differs between processes.
-        labels = self._settings.get("labels") or {}
+        labels = self.settings.get("labels") or {}
         version = hashlib.sha256(job.SerializeToString() + json.dumps({**labels}, sort_keys=True).encode())
         job.labels.update(labels)
         return job_pb2.TaskSettings(job=job, version=version.hexdigest()[:16])

@@ -1,6 +1,6 @@
 """Recognizes the repeat of a request that an application with another default retry policy has made first.
 
-During a rollout from `Worker` to `App`, two processes send the same call under one request id, with different policies.
+During a rollout, two processes send the same call under one request id, with different policies.
 `repeats.py` accepts that where it can compare the stored job with the request. It cannot for a job key, a named
 schedule, a workflow, or a job that was changed or removed since. So the request is sent again as the other application
 would have sent it, and the node compares the two as usual.
@@ -16,6 +16,7 @@ from raftsched.client.errors import IdempotencyConflict, JobNotFound, Permission
 from raftsched.client.messages import convert
 from raftsched.client.messages.default_retry import DefaultRetry
 from raftsched.client.messages.task_payloads import RetrySource
+from raftsched.client.types.policies import RetryPolicy
 from raftsched.client.types.values import JobSpec
 from raftsched.v1 import job_pb2
 
@@ -59,7 +60,7 @@ async def repeat_with_other_defaults(
 
 
 async def _candidates(read: Callable[[], Awaitable[job_pb2.Job]]) -> AsyncGenerator[DefaultRetry, None]:
-    """Yields the defaults of `Worker`, of `App`, and of the `App(retry=...)` that the stored job suggests."""
+    """Yields no policy, the default of `App`, and that of the `App(retry=...)` that the stored job suggests."""
     yield DefaultRetry()
     yield DefaultRetry.of(None)
     try:
@@ -69,6 +70,8 @@ async def _candidates(read: Callable[[], Awaitable[job_pb2.Job]]) -> AsyncGenera
     yield DefaultRetry.of(stored)
     # A stored policy has a `max_backoff` even if its request had none.
     yield DefaultRetry.of(replace(stored, max_backoff=None))
+    # It has attempts and a backoff too.
+    yield DefaultRetry.of(RetryPolicy(max_elapsed=stored.max_elapsed, non_retryable_errors=stored.non_retryable_errors))
 
 
 def _job_with(default: DefaultRetry, source: RetrySource) -> job_pb2.Job:

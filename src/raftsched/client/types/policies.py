@@ -18,6 +18,13 @@ from raftsched.client.messages.frozen import frozen
 IfWaitingChoice = IfWaiting | Literal["replace", "keep"]
 IfRunningChoice = IfRunning | Literal["queue", "skip", "replace"]
 
+_PLAIN_BACKOFF = {
+    "initial_backoff": timedelta(seconds=1),
+    "multiplier": 2.0,
+    "jitter": 0.0,
+    "backoff": Backoff.EXPONENTIAL,
+}
+
 
 @frozen()
 class Retention:
@@ -46,11 +53,12 @@ class Retention:
 class RetryPolicy:
     """The rules for retrying a failed attempt. An execution that may not be retried becomes a dead letter.
 
-    The defaults give three attempts within three seconds. To change one field of an `App`'s longer policy, derive yours
-    from it: `dataclasses.replace(LONG_RETRY, max_attempts=20)`.
+    A policy that names neither attempts nor any part of the backoff gets those of the job's default, usually
+    LONG_RETRY, and has None in these fields. The defaults below complete a policy that names either.
 
     Args:
-        max_attempts: The total number of attempts, 1 to 10,000. Default: 3.
+        max_attempts: The total number of attempts, 1 to 10,000. Default: 3, or 1 for a shell command and for a job that
+            starts at most once.
         initial_backoff: The delay before the second attempt. Default: 1 s.
         max_backoff: The longest delay, up to 30 days. Default: 1 hour, or `initial_backoff` if that is longer.
         multiplier: The growth factor of EXPONENTIAL backoff, 1 to 100. Default: 2.
@@ -62,12 +70,12 @@ class RetryPolicy:
             "module.Class", or "ValueError" for a built-in class. Default: none.
     """
 
-    max_attempts: int = 3
-    initial_backoff: timedelta = timedelta(seconds=1)
+    max_attempts: int | None = None
+    initial_backoff: timedelta | None = None
     max_backoff: timedelta | None = None
-    multiplier: float = 2.0
-    jitter: float = 0.0
-    backoff: Backoff = Backoff.EXPONENTIAL
+    multiplier: float | None = None
+    jitter: float | None = None
+    backoff: Backoff | None = None
     max_elapsed: timedelta | None = None
     non_retryable_errors: tuple[str, ...] = ()
 
@@ -75,18 +83,22 @@ class RetryPolicy:
 
         def __init__(
             self,
-            max_attempts: int = ...,
-            initial_backoff: timedelta | float = ...,
+            max_attempts: int | None = ...,
+            initial_backoff: timedelta | float | None = ...,
             max_backoff: timedelta | float | None = ...,
-            multiplier: float = ...,
-            jitter: float = ...,
-            backoff: Backoff = ...,
+            multiplier: float | None = ...,
+            jitter: float | None = ...,
+            backoff: Backoff | None = ...,
             max_elapsed: timedelta | float | None = ...,
             non_retryable_errors: tuple[str, ...] = ...,
         ) -> None: ...
 
     def __post_init__(self) -> None:
         _read_seconds(self, "initial_backoff", "max_backoff", "max_elapsed")
+        if any(getattr(self, field) is not None for field in ("max_attempts", "max_backoff", *_PLAIN_BACKOFF)):
+            for field, value in _PLAIN_BACKOFF.items():
+                if getattr(self, field) is None:
+                    object.__setattr__(self, field, value)
 
 
 def _read_seconds(policy: object, *fields: str) -> None:
@@ -100,7 +112,6 @@ def _read_seconds(policy: object, *fields: str) -> None:
                 object.__setattr__(policy, field, as_duration(value, field))
 
 
-# The policy that an `App` gives to its tasks: ten attempts over about 45 minutes. The pauses are 2 s, 8 s, 32 s, about
-# 2 and 9 minutes, and then 10 minutes, each shortened at random by up to a quarter. Derive other policies from it with
-# `dataclasses.replace`.
+# The default policy: ten attempts over about 45 minutes. The pauses are 2 s, 8 s, 32 s, about 2 and 9 minutes, and then
+# 10 minutes, each shortened at random by up to a quarter. Derive other policies from it with `dataclasses.replace`.
 LONG_RETRY = RetryPolicy(max_attempts=10, initial_backoff=2, multiplier=4, max_backoff=600, jitter=0.25)

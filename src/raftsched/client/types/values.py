@@ -99,7 +99,9 @@ class JobSpec:
             Default: no limit.
 
     Failures:
-        retry: See RetryPolicy. Default: three attempts, 1 s and 2 s apart.
+        retry: See RetryPolicy. Default: LONG_RETRY. A job with ticks less than an hour apart, or a start deadline below
+            an hour, gets three attempts within three seconds. A shell command, and a job that starts at most once, get
+            one.
         run_timeout: An attempt fails if it is still running this long after it was leased. Default: none.
         at_most_once: If true, no attempt starts twice. A run continues through an outage, and becomes a dead letter
             if its worker dies. Failed attempts are still retried. See docs/at-most-once.md. Default: false.

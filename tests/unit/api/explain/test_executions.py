@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from raftsched.client import Explanation, LimitScope, RetryPolicy
+from raftsched.client import Explanation, LimitScope
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.command_pb2 import Command
 from tests.unit.api.explain.support import checked, why
@@ -154,37 +154,3 @@ async def test_a_queue_shows_the_obstacle_of_a_later_mixed_run(harness: Harness)
     for handler in ("h", "unserved"):
         await fire_mixed(harness, handler, 0)
     checked(await harness.client.explain_queue("default"), "WORKERS_BUSY NO_HANDLER")
-
-
-@pytest.mark.parametrize(
-    ("attempts", "pause_s", "is_permanent", "is_quick"),
-    [(3, 2, False, True), (3, 40, False, False), (1, 2, False, False), (3, 2, True, False)],
-)
-async def test_a_dead_letter_says_if_its_retries_took_only_seconds(
-    harness: Harness, attempts: int, pause_s: int, is_permanent: bool, is_quick: bool
-) -> None:
-    job = await harness.ready(retry=RetryPolicy(max_attempts=attempts))
-    for _ in range(1 if is_permanent else attempts):
-        harness.core.fail(harness.lease_after(seconds=pause_s), permanent=is_permanent)
-    remedy = (await why(harness, job, "FAILED")).remedy
-    assert ("`retry` policy" in remedy) == ("Its 3 attempts took only 4s" in remedy) == is_quick
-
-
-@pytest.mark.parametrize(
-    ("settings", "names_app"),
-    [
-        ({}, True),
-        ({"start_deadline": 3_600}, True),
-        ({"start_deadline": 3_599}, False),
-        ({"at_most_once": True}, False),
-    ],
-)
-async def test_app_is_recommended_only_if_it_would_retry_longer(
-    harness: Harness, settings: dict[str, int], names_app: bool
-) -> None:
-    job = await harness.ready(retry=RetryPolicy(max_attempts=3), **settings)
-    for _ in range(3):
-        harness.core.fail(harness.lease_after(seconds=2), permanent=False)
-    remedy = (await why(harness, job, "FAILED")).remedy
-    assert "`retry` policy" in remedy
-    assert ("raftsched.App" in remedy) == names_app

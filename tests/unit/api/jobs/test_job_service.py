@@ -39,7 +39,7 @@ async def test_a_create_returns_the_job_with_all_defaults(api: Api) -> None:
     assert dict(job.labels) == {"team": "billing"}
     assert job.next_run_time == job.run_at == Timestamp(seconds=START_MS // 1000 + 60)
     assert job.create_time.ToMilliseconds() == START_MS
-    assert (job.retry.max_attempts, job.retry.multiplier) == (3, 2.0)
+    assert (job.retry.max_attempts, job.retry.multiplier) == (10, 4.0)
     assert not job.HasField("cancel_time")
     assert not response.existed
     assert response.index == api.core.machine.applied_index

@@ -93,11 +93,12 @@ def test_the_test_kit_raises_the_first_error() -> None:
         ({"cron": "0 9 * * *", "more_crons": ["30 17 * * *"]}, False),
     ],
 )
-def test_urgent_and_frequent_tasks_keep_quick_attempts(settings: dict[str, Any], is_quick: bool) -> None:
+def test_urgent_and_frequent_tasks_leave_the_policy_to_the_cluster(settings: dict[str, Any], is_quick: bool) -> None:
     task, expected = task_of(App(), **settings), None if is_quick else LONG_RETRY
-    assert policy_of(task) == expected
     assert task.schedule is None or task.schedule.retry == expected
-    assert task.recurring("ada", every=5).prepare().spec.retry == expected
+    # The task's own ticks do not concern its other jobs.
+    of_others = LONG_RETRY if task.schedule else expected
+    assert policy_of(task) == task.recurring("ada", every=5).prepare().spec.retry == of_others
     assert policy_of(task_of(App(), **settings | {"retry": PICKY})) == PICKY
 
 
@@ -109,7 +110,9 @@ def test_the_policy_follows_from_the_ticks_that_the_cluster_computes(cluster: Lo
         task = task_of(App(), cron=cron)
         ticks = cluster.client.next_ticks(task.schedule, count=3)
         is_frequent = min(later - earlier for earlier, later in pairwise(ticks)) < timedelta(hours=1)
-        assert (policy_of(task) is None) == is_frequent, cron
+        assert (task.schedule.retry is None) == is_frequent, cron
+        job = cluster.client.create("call", cron=cron, name=cron)
+        assert job.retry.max_attempts == (3 if is_frequent else 10), cron
 
 
 def test_using_chooses_the_default_by_the_settings_of_the_send() -> None:
@@ -123,20 +126,11 @@ def test_using_chooses_the_default_by_the_settings_of_the_send() -> None:
 
 def test_an_applications_policy_replaces_the_default_and_restricts_quick_attempts() -> None:
     assert policy_of(task_of(App(retry=PICKY), retry=None)) == PICKY
-    assert policy_of(task_of(App(retry=PICKY), every=5)) == RetryPolicy(non_retryable_errors=("ValueError",))
+    assert task_of(App(retry=PICKY), every=5).schedule.retry == RetryPolicy(non_retryable_errors=("ValueError",))
     once = RetryPolicy(max_attempts=1)
     assert policy_of(task_of(App(retry=once), at_most_once=True)) == once
     with pytest.raises(InvalidField, match="retry"):
         App(retry=5)
-
-
-def test_a_spawned_task_has_the_long_policy_and_a_clients_job_has_not(cluster: LocalCluster) -> None:
-    child = task_of(app := App())
-    app.handler("parent")(lambda context: context.spawn([child.prepare()]) and None)
-    cluster.add_worker(app)
-    cluster.client.create("parent")
-    cluster.run_until_idle()
-    assert {job.handler: job.retry.max_attempts for job in cluster.jobs()} == {"parent": 3, "call": 10}
 
 
 @pytest.mark.parametrize("given", [{}, {"strict": None}, {"strict": True}, {"strict": False}], ids=str)
@@ -299,3 +293,9 @@ def test_an_outbox_row_of_an_earlier_release_has_the_default_unless_it_has_a_pol
     assert attached_rules(job).retry_source == "usual"
     job.retry.max_attempts = 5
     assert attached_rules(job).retry_source == "own"
+
+
+@pytest.mark.usefixtures("cluster")
+def test_a_repeat_may_differ_in_a_setting_of_a_task_whose_policy_the_cluster_has_chosen() -> None:
+    first, again = (task_of(App(), at_most_once=True, priority=one).using(request_id="once").send() for one in (1, 2))
+    assert again.job_id == first.job_id

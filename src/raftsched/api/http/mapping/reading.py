@@ -22,8 +22,8 @@ MAX_OBJECTS_IN_LIST = 100_000
 # In protobuf, zero means unset and selects the default. But a caller who writes 0 here may mean "no retries" or "no
 # growth", so it is refused.
 _REFUSED_ZEROS = {
-    "raftsched.v1.RetryPolicy.max_attempts": "must be at least 1, which means no retries; omit it for the default of 3",
-    "raftsched.v1.RetryPolicy.multiplier": "must be at least 1, which means no growth; omit it for the default of 2",
+    "raftsched.v1.RetryPolicy.max_attempts": "must be at least 1, which means no retries; omit it for the default",
+    "raftsched.v1.RetryPolicy.multiplier": "must be at least 1, which means no growth; omit it for the default",
 }
 # The default encoding of a signal's value, by the key that has the value.
 _SIGNAL_ENCODINGS = {

@@ -6,9 +6,8 @@ with the date. The cluster checks the expressions; a malformed one gets an arbit
 
 import re
 from collections.abc import Sequence
+from functools import lru_cache
 from itertools import pairwise, product
-
-from raftsched.client.messages.convert_schedules import is_interval
 
 HOUR_S = 3_600
 _DAY_S = 86_400
@@ -22,7 +21,7 @@ def ticks_within_an_hour(expressions: Sequence[str]) -> bool:
     times_s: set[int] = set()
     for expression in expressions:
         text = expression.strip().lower().replace("–", "-")
-        if is_interval(text):
+        if text.startswith(("@every", "rate")):
             return sum(float(count) * _UNITS_S.get(unit, 0.001) for count, unit in _AMOUNT.findall(text)) < HOUR_S
         seconds, minutes, hours = map(_values, _time_fields(text), (59, 59, 23))
         if len(seconds) > 1 or len(minutes) > 1:
@@ -44,7 +43,8 @@ def _time_fields(text: str) -> list[str]:
     return fields[:3] if len(fields) > 5 and not is_aws else ["0", *fields, "", ""][:3]
 
 
-def _values(field: str, highest: int) -> set[int]:
+@lru_cache(maxsize=1_024)
+def _values(field: str, highest: int) -> frozenset[int]:
     """Returns the numbers that a field matches. A hashed offset counts as 0."""
     values: set[int] = set()
     for term in filter(None, map(_TERM.fullmatch, field.split(","))):
@@ -53,4 +53,4 @@ def _values(field: str, highest: int) -> set[int]:
             values.add(first)
         else:
             values.update(range(first, min(int(term["last"] or highest), highest) + 1, step or 1))
-    return values
+    return frozenset(values)
