@@ -33,7 +33,7 @@ SSH = """#!/bin/sh
 host=${1#root@}; shift
 case "$*" in
   "crontab -l") cat "$host/crontab" ;;
-  "crontab -r") rm "$host/crontab" ;;
+  "crontab -") cat > "$host/crontab" ;;
   *) shift; env -u RAFTSCHED_TOKEN -u RAFTSCHED_NODES raftsched "$@" --root "$host" --json > "$host/installed" ;;
 esac
 """
@@ -94,7 +94,7 @@ def operator(tmp_path: Path) -> Iterator[Operator]:
 def crontab_of(home: Path, run_s: int) -> str:
     mark = f"echo {{}} $RAFTSCHED_IDEMPOTENCY_KEY >> {home}/marks"
     (home / "work").write_text(f"{mark.format('begin')}; sleep {run_s}; echo $PGPASSWORD; {mark.format('end')}\n")
-    return f"MAILTO=ops\n* * * * * sh {home}/work\n"
+    return f"MAILTO=ops\n@reboot start\n* * * * * sh {home}/work\n"
 
 
 @pytest.mark.soak
@@ -123,6 +123,7 @@ def test_every_command_runs_once_for_each_tick(operator: Operator) -> None:
     until(lambda: time.time() % 60 < 35, "it is early in a minute", 60)
     for host in HOSTS:
         assert "nobody is told" not in operator.type(f"exec 2>&1\n{operator.move_crontab.replace('db1', host)}")
+        assert (directory / host / "crontab").read_text() == "MAILTO=ops\n@reboot start\n"
 
     until(lambda: all(map(operator.marks, HOSTS)), "the first tick runs", 90)
     operator.network.unplug(HOSTS["db1"][0])

@@ -1,5 +1,6 @@
 """Ten hosts run sixty ordinary crontab lines. The three real faults among them head the Overview, and alert once."""
 
+import getpass
 import json
 import sys
 from collections import Counter
@@ -65,7 +66,8 @@ def test_a_failed_dump_a_dead_host_and_a_full_disk_come_first(
     for host in HOSTS:
         crontab = tmp_path / f"{host}.crontab"
         crontab.write_text(f"{HARMLESS_LINES}# name: backup\n* * * * * {BROKEN_BACKUPS.get(host, BACKUP)}\n")
-        cli.text("crontab", "import", str(crontab), f"--queue={host}", "--user-format", "--tz=UTC", "--require-host")
+        options = f"--queue={host}", f"--user={getpass.getuser()}", "--user-format", "--tz=UTC", "--require-host"
+        cli.text("crontab", "import", str(crontab), *options)
     shop.cluster.workers.pop(DEAD_HOST).kill()
     # If a minute has ended during the imports, some lines have already failed, and the command exits with 1.
     assert len(json.loads(cli.run("--json", "hosts").stdout)["jobs"]) == 60

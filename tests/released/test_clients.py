@@ -149,7 +149,7 @@ async def test_a_node_of_an_older_release_is_refused_instead_of_getting_a_part_o
 def test_the_refusal_of_a_cluster_with_a_pinned_level_reaches_the_user(cluster: MixedCluster, tmp_path: Path) -> None:
     cluster.start_all(PREVIOUS.python, "--upgrade-hold")
     (tmp_path / "crontab").write_text("@daily /bin/true\n")
-    arguments = "crontab", "import", tmp_path / "crontab", "--tz=UTC", "--queue=db1"
+    arguments = "crontab", "import", tmp_path / "crontab", "--tz=UTC", "--queue=db1", "--user=ann"
     output = " ".join(command(*arguments, nodes=[cluster.addresses[1]], exit_code=None).output.split())
     assert ("NODE_TOO_OLD" in output, "hold = true" in output) == (True, True), output
 
@@ -168,7 +168,7 @@ def test_new_commands_work_at_the_old_level(mixed: MixedCluster, number: int, tm
 
     def sync(crontab: str) -> list[str]:
         (tmp_path / "crontab").write_text(crontab)
-        options = ("--tz=UTC", "--sync", f"--queue=host{number}")
+        options = ("--tz=UTC", "--user=ann", "--sync", f"--queue=host{number}")
         found = command("--json", "crontab", "import", tmp_path / "crontab", *options, nodes=nodes).document
         return [line["outcome"] for line in found["lines"]]
 

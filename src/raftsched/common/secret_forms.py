@@ -1,6 +1,6 @@
 """Says what looks like a password: the names of variables and options, and the forms of well-known credentials.
 
-The crontab import warns of what it finds by these rules, and alert messages mask it. They are guesses about other
+The crontab import refuses what it finds by these rules, and alert messages mask it. They are guesses about other
 people's secrets. A process's own secrets are known exactly, and `masking.py` masks those.
 """
 
@@ -37,7 +37,8 @@ FORMS = tuple(
         ("the option -p", rf"(?:sshpass(?:\s++-[a-zA-Z])*?|\bmongo{_ARGUMENTS})\s++-p *+{_WORD}"),
         ("the option -a", rf"redis-cli{_ARGUMENTS}\s-a ++{_WORD}"),
         ("the option -u", rf"""curl{_ARGUMENTS}\s{_LOGIN_OPTION}([^\s"';|]++|{SHELL_WORD.pattern})"""),
-        # The tokens of AWS, GitHub, GitLab, Slack and Stripe, and JSON Web Tokens.
+        # The tokens of AWS, GitHub, GitLab, Slack, Stripe and raftsched, and JSON Web Tokens.
+        ("a token", r"\b(rst_[0-9a-f]{32,}+|whsec_[A-Za-z0-9+/]{32,}+=*+)"),
         ("a token", r"\b(A[KS]IA[A-Z0-9]{16}|(?:gh[pousr]_|github_pat_|glpat-|xox[a-z]-|[rs]k_live_)[\w-]{10,}+)"),
         ("a token", r"(?<![\w-])(eyJ[\w-]{8,}+\.[\w-]++\.[\w-]++)"),
     )

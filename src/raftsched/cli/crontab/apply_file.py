@@ -47,8 +47,8 @@ def read_written(path: Path, options: ImportOptions, move_from: str) -> list[Imp
     return jobs if application in (options.application, former.application) else []
 
 
-def write_plan(path: Path, plan: ImportPlan, namespace: str, *, is_private: bool) -> None:
-    """Replaces the file atomically. With `is_private`, only its owner may read it. Raises Failure."""
+def write_plan(path: Path, plan: ImportPlan, namespace: str) -> None:
+    """Replaces the file atomically. Raises Failure."""
     document: dict[str, Any] = {"application": plan.options.application}
     document |= {"namespace": namespace} if namespace else {}
     document["jobs"] = {one.spec.name: _job(one.spec) for one in plan.planned}
@@ -58,8 +58,8 @@ def write_plan(path: Path, plan: ImportPlan, namespace: str, *, is_private: bool
         with tempfile.TemporaryDirectory(dir=target.parent) as directory:
             draft = Path(directory, target.name)
             draft.write_text(text, encoding="utf-8")
-            if is_private or target.exists():
-                draft.chmod(0o600 if is_private else target.stat().st_mode)
+            if target.exists():
+                draft.chmod(target.stat().st_mode)
             draft.replace(target)
     except OSError as error:
         raise Failure(f"--write {path}: {error.strerror}") from error

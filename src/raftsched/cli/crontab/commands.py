@@ -29,6 +29,8 @@ from raftsched.model import errors
 
 # Larger than any crontab people write, small enough to read at once.
 _MAX_FILE_MIB = 1
+# The user has no default.
+_RESETTABLE = [option for option in OPTION_NAMES.values() if option != "user"]
 
 
 @click.group("crontab", epilog=EXIT_CODES_HELP)
@@ -55,7 +57,7 @@ def crontab() -> None:
 @click.option(
     "--user",
     metavar="NAME",
-    help="User who runs the commands of a file without a user column.  [default: the worker's user]",
+    help="User who runs the commands of a file without a user column. A first import needs it.",
 )
 @click.option(
     "--tz",
@@ -104,10 +106,10 @@ def crontab() -> None:
 )
 @click.option(
     "--reset",
-    type=Keyword([*OPTION_NAMES.values()]),
+    type=Keyword(_RESETTABLE),
     multiple=True,
     metavar="OPTION",
-    help=f"Return a kept option to its default: {', '.join(OPTION_NAMES.values())}. Repeatable.",
+    help=f"Return a kept option to its default: {', '.join(_RESETTABLE)}. Repeatable.",
 )
 @connects
 def import_crontab(
@@ -141,10 +143,11 @@ def import_crontab(
     column; - reads standard input. A shell worker runs the commands: see `raftsched worker --help`.
 
     A job is named QUEUE/PROGRAM, such as db1/pg_dump, or by a comment `# name: backup` above its line. It keeps its id,
-    history and pause when its line is edited. Each refused line is reported with its reason, and the other lines are
-    registered. A repeated import registers only new lines. With --sync an empty file is refused, and a file with only a
-    comment cancels all jobs that were imported from it to this queue. An omitted option keeps its value: an existing
-    line keeps its job's, and a new line gets that of the earlier imports; see --reset.
+    history and pause when its line is edited. If a line is refused, such as @reboot or one that seems to hold a
+    password, it is reported with its reason, and nothing is changed. A repeated import registers only new lines. With
+    --sync an empty file is refused, and a file with only a comment cancels all jobs that were imported from it to this
+    queue. An omitted option keeps its value: an existing line keeps its job's, and a new line gets that of the earlier
+    imports; see --reset.
 
     The exit code is 1 if a line was refused or --sync left a job that has no line. Without --sync, it is also 1 if no
     line was accepted, or if an existing job differs from its line or from the options.
@@ -199,10 +202,8 @@ def import_crontab(
             with connection.client(namespace) as client, progress(connection, "importing") as show:
                 rollout = Rollout(client, options, mode, show, written)
                 parsed = read(kept_dialect(options, rollout.earlier_jobs()))
-                outcome = rollout.run(parsed, lambda planned: _check_names(planned, mode) if write else None)
-        warnings = [*parsed.passwords]
-        if write:
-            warnings += _write(write, outcome.plan, namespace, has_passwords=bool(parsed.passwords), is_offline=dry_run)
+                outcome = rollout.run(parsed, lambda planned: _check(planned, mode, is_written=write is not None))
+        warnings = _write(write, outcome.plan, namespace, is_offline=dry_run) if write else []
     report = report_of(outcome, None if dry_run else mode, parsed.notes, warnings)
     print_response(connection, report.document(), report.print)
     undone = {"refused", "differs", "left"} if mode.sync else {"refused", "differs"}
@@ -274,6 +275,19 @@ def _refuse_if_user_column(entries: Sequence[Entry], *, has_user: bool) -> None:
         )
 
 
+def _check(plan: ImportPlan, mode: Mode, *, is_written: bool) -> None:
+    _check_users(plan)
+    if is_written:
+        _check_names(plan, mode)
+
+
+def _check_users(plan: ImportPlan) -> None:
+    """Refuses jobs without a user, which would run as the worker's user. That is usually root."""
+    if lines := [one.line.entry.line for one in plan.planned if not one.line.traits.user]:
+        advice = "give --user with the crontab's owner; if the lines have a user column, give --system"
+        raise Failure(f"no user is named to run line {lines[0]}", exit_code=USAGE, advice=advice)
+
+
 def _check_names(plan: ImportPlan, mode: Mode) -> None:
     """Refuses to write a file whose `apply` would create second jobs beside those that still have other names."""
     jobs = [*plan.gone, *(one.job for one in plan.planned if one.job)]
@@ -283,19 +297,18 @@ def _check_names(plan: ImportPlan, mode: Mode) -> None:
         raise Failure(message, exit_code=USAGE, advice="import with --sync, and without --plan")
 
 
-def _write(path: Path, plan: ImportPlan, namespace: str, *, has_passwords: bool, is_offline: bool) -> list[Remark]:
-    """Writes the file unless applying it would prune the job of a refused line. Returns the warnings."""
-    if plan.kept or plan.is_broken:
+def _write(path: Path, plan: ImportPlan, namespace: str, *, is_offline: bool) -> list[Remark]:
+    """Writes the file unless a line is refused. Returns the warnings."""
+    if plan.refused:
         return [Remark(0, "", f"{path} was not written, because it would lack the jobs of the refused lines")]
-    write_plan(path, plan, namespace, is_private=has_passwords)
-    warnings = [f"{path} holds the passwords too; keep it out of version control until they are gone"] * has_passwords
-    if is_offline:
-        warnings.append(
-            f"{path} was written without asking the cluster. If this crontab has been imported before, its jobs may "
-            "have other names there, and options such as --user that applying the file would remove; write it with "
-            "--plan or --sync instead of --dry-run"
-        )
-    return [Remark(0, "", warning) for warning in warnings]
+    _check_users(plan)
+    write_plan(path, plan, namespace)
+    warning = (
+        f"{path} was written without asking the cluster. If this crontab has been imported before, its jobs may have "
+        "other names there, and options such as --jitter that applying the file would remove; write it with --plan or "
+        "--sync instead of --dry-run"
+    )
+    return [Remark(0, "", warning)] if is_offline else []
 
 
 def _delta(milliseconds: int | None) -> timedelta | None:

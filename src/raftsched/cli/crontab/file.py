@@ -57,7 +57,7 @@ _STATUSES = re.compile(r"[0-9]{1,3}(?:[ ,]+[0-9]{1,3})*")
 _COMMENTED_SCHEDULE = re.compile(rf"#++\s*+(?:@[a-z]+\s|[0-9*~H]\S*+\s++{_FIELD}\s++{_FIELD}\s)", re.IGNORECASE)
 _JOB_NAME = re.compile(r"\w[\w./+-]{0,119}")
 _PASSWORD_ADVICE = (
-    "Every viewer of the cluster can read it. Move it out of the crontab, into a variable in a file on the host: "
+    "Every viewer of the cluster could read it. Move it out of the crontab, into a variable in a file on the host: "
     "/etc/raftsched-host/users/USER.env, or the file of raftsched worker --shell --env-file FILE"
 )
 
@@ -105,18 +105,15 @@ class Crontab:
 
     `names` maps the number of a schedule line, even a refused one, to the name in the `# name:` comment above it.
     `ignored_stderr` has the numbers of the lines below `# stderr: ignore`, and `harmless` the exit statuses from
-    `# harmless:`. `passwords` has a warning for each line that seems to hold one. No text is masked yet.
-    `is_blank` says that the file has not even a comment.
+    `# harmless:`. No text is masked yet. `is_blank` says that the file has not even a comment.
     """
 
     entries: list[Entry] = field(default_factory=list)
     refused: list[Remark] = field(default_factory=list)
     notes: list[Remark] = field(default_factory=list)
-    has_unreadable_setting: bool = False
     names: dict[int, str] = field(default_factory=dict)
     ignored_stderr: set[int] = field(default_factory=set)
     harmless: dict[int, set[int]] = field(default_factory=dict)
-    passwords: list[Remark] = field(default_factory=list)
     is_blank: bool = False
 
 
@@ -201,18 +198,12 @@ class _Reader:
         self._dialect = dialect
         self._environment: dict[str, str] = {}
         self._copied_bytes = 0
-        # Maps a variable to the number of the malformed line that tried to set it. Schedule lines are refused until a
-        # later line sets the variable, since their commands would run without it.
-        self._unreadable: dict[str, int] = {}
 
     def read(self, number: int, text: str, *, has_line_end: bool) -> None:
         try:
             notes = self._parse_line(number, text)
         except _InvalidLine as error:
             self.crontab.refused.append(Remark(number, _printable(text), str(error)))
-            if (setting := _LIKE_A_SETTING.match(text)) and not _SETTING_BEFORE_SCHEDULE.match(text):
-                self._unreadable[setting[1] or setting[2]] = number
-                self.crontab.has_unreadable_setting = True
             return
         if not has_line_end and self._dialect in (None, "debian"):
             notes.append(
@@ -229,12 +220,9 @@ class _Reader:
             raise _InvalidLine(f"{shown} belongs on a line of its own, before the schedule; or quote the whole value")
         if assignment := _parse_assignment(text):
             name, value = assignment
-            self._environment[name] = value
-            self._unreadable.pop(name, None)
             if is_secret_setting(name, value):
-                self.crontab.passwords.append(
-                    Remark(number, text, f"{name} seems to hold a password. {_PASSWORD_ADVICE}")
-                )
+                raise _InvalidLine(f"{name} seems to hold a password. {_PASSWORD_ADVICE}")
+            self._environment[name] = value
             return list(_setting_notes(name, value, self._dialect))
         if _LIKE_A_SETTING.match(text):
             raise _InvalidLine("write a setting as NAME=value, without export, and with letters, digits and _ in NAME")
@@ -256,9 +244,9 @@ class _Reader:
         command, stdin = split_percent(rest, self._dialect)
         if not command.strip():
             raise _InvalidLine("the command is empty before its first %")
-        for name, line in self._unreadable.items():
+        if places := password_places(rest):
             raise _InvalidLine(
-                f"the job would run without {name}, because line {line} cannot be read; correct that line"
+                f"the command seems to hold a password, in {' and '.join(places[:5])}. {_PASSWORD_ADVICE}"
             )
         self._copied_bytes += sum(len(name) + len(value) + _SETTING_BYTES for name, value in self._environment.items())
         if self._copied_bytes > _MAX_SETTINGS_MIB << 20:
@@ -269,9 +257,6 @@ class _Reader:
         zone = "" if self._dialect == "debian" else self._environment.get("CRON_TZ", "")
         entry = Entry(number, text, expression, zone, user, command, stdin, dict(self._environment), rest)
         self.crontab.entries.append(entry)
-        if places := password_places(rest):
-            reason = f"the command seems to hold a password, in {' and '.join(places[:5])}. {_PASSWORD_ADVICE}"
-            self.crontab.passwords.append(Remark(number, text, reason))
         return [*notes, *_entry_notes(entry, self._dialect)]
 
 
@@ -376,7 +361,7 @@ def _split_schedule(text: str, *, system: bool) -> tuple[str, str]:
     if text.startswith("@"):
         nickname, rest = _first_word(text)
         if nickname.lower() == "@reboot":
-            raise _InvalidLine("@reboot: a cluster does not boot; run this from the machine's own init system")
+            raise _InvalidLine("@reboot: a cluster does not boot; keep this line in the host's own crontab")
         if nickname.lower() == "@every":
             raise _InvalidLine("a crontab has no intervals; use: raftsched job create shell.run --every DURATION")
         expression = _NICKNAMES.get(nickname.lower())

@@ -8,7 +8,7 @@ equally likely, none is made, because a line must not inherit the pause or histo
 
 import re
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass, field
 
 _DAY_MINUTES = 24 * 60
@@ -16,8 +16,6 @@ _DAY_MINUTES = 24 * 60
 _MAX_COMPARISONS = 10_000
 # A time is clearly the nearest if every other is more than this many times as far away.
 _TIME_MARGIN = 3
-# In a refused line, the command is expected to begin within this many words: up to seven fields, a user and a flag.
-_WORDS_BEFORE_COMMAND = 9
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,22 +44,12 @@ class Traits:
         return self.work, self.user, self.schedule, self.time_zone, self.environment
 
 
-@dataclass(frozen=True, slots=True)
-class RefusedLine:
-    """A line that could not be read, and the name from its comment."""
-
-    text: str
-    given_name: str = ""
-
-
 @dataclass
 class Matching:
     """The result of `match`. Lines and jobs are given by their positions in its arguments."""
 
     # Maps a line to its job. No job occurs twice.
     jobs: dict[int, int] = field(default_factory=dict)
-    # The unmatched jobs that a refused line may stand for.
-    reserved: set[int] = field(default_factory=set)
     # Groups of unmatched lines, each with the unmatched jobs that they may be edits of.
     ambiguous: list[tuple[list[int], list[int]]] = field(default_factory=list)
 
@@ -140,8 +128,7 @@ def _same_program_and_time(one: Traits) -> Hashable:
 
 
 _Pass = tuple[_Key, Callable[[_Pool, _Pool], _Pairs]]
-# These passes need no guess about a changed time or command.
-_CERTAIN_PASSES: Sequence[_Pass] = (
+_PASSES: Sequence[_Pass] = (
     (lambda one: one.given_name, _in_order),
     (lambda one: one.name and (one.name, one.content), _in_order),
     (lambda one: (one.given_name, one.content), _in_order),
@@ -150,8 +137,6 @@ _CERTAIN_PASSES: Sequence[_Pass] = (
     (lambda one: (one.work, one.user, one.schedule), _by_words),
     # A new comment names an existing job.
     (lambda one: one.name, _in_order),
-)
-_PASSES: Sequence[_Pass] = (
     # The time has changed, and in the second pass the variables too.
     (lambda one: (one.work, one.user, one.environment), _by_time),
     (_same_command, _by_time),
@@ -162,24 +147,16 @@ _PASSES: Sequence[_Pass] = (
 )
 
 
-def match(lines: Sequence[Traits], jobs: Sequence[Traits], refused: Sequence[RefusedLine] = ()) -> Matching:
+def match(lines: Sequence[Traits], jobs: Sequence[Traits]) -> Matching:
     """Matches the lines, in the order of the file, with the jobs, oldest first."""
     result, open_lines, open_jobs = Matching(), dict(enumerate(lines)), dict(enumerate(jobs))
-
-    def run(passes: Sequence[_Pass], candidates: _Pool) -> None:
-        for key, pair in passes:
-            for some_lines, some_jobs in _groups(open_lines, candidates, key):
-                for line, job in pair(some_lines, some_jobs):
-                    result.jobs[line] = job
-                    del open_lines[line], candidates[job]
-
-    run(_CERTAIN_PASSES, open_jobs)
-    result.reserved, unrecognized = _named_by(refused, open_jobs)
-    reserved = {job: open_jobs.pop(job) for job in sorted(result.reserved)}
-    run(_PASSES, open_jobs)
-    result.reserved |= _resembling(unrecognized, open_jobs)
+    for key, pair in _PASSES:
+        for some_lines, some_jobs in _groups(open_lines, open_jobs, key):
+            for line, job in pair(some_lines, some_jobs):
+                result.jobs[line] = job
+                del open_lines[line], open_jobs[job]
     for key in (_same_command, _same_program_and_time):
-        result.ambiguous += [([*some], [*rivals]) for some, rivals in _groups(open_lines, open_jobs | reserved, key)]
+        result.ambiguous += [([*some], [*rivals]) for some, rivals in _groups(open_lines, open_jobs, key)]
     return result
 
 
@@ -190,31 +167,3 @@ def _groups(lines: _Pool, jobs: _Pool, key: _Key) -> list[tuple[_Pool, _Pool]]:
             if value := key(one):
                 groups[value][side][position] = one
     return [group for group in groups.values() if all(group)]
-
-
-def _named_by(refused: Sequence[RefusedLine], jobs: Mapping[int, Traits]) -> tuple[set[int], list[RefusedLine]]:
-    """Returns the jobs whose name or whole command a refused line has, and the refused lines that have none."""
-    marks = {job: {_plain(one.command), f"#{one.name}"} for job, one in jobs.items()}
-    known, found, unrecognized = set[str]().union(*marks.values()), set[str](), []
-    for line in refused:
-        shared = known.intersection([*_possible_commands(line.text), *[f"#{line.given_name}"] * bool(line.given_name)])
-        found |= shared
-        unrecognized += [] if shared else [line]
-    return {job for job, own in marks.items() if own & found}, unrecognized
-
-
-def _possible_commands(text: str) -> Iterator[str]:
-    words = text.split()
-    return (_plain(" ".join(words[start:])) for start in range(min(len(words), _WORDS_BEFORE_COMMAND + 1)))
-
-
-def _plain(command: str) -> str:
-    """Returns the part of a command that is the same as written and as run, in every dialect."""
-    return " ".join(command.replace("\\", "").partition("%")[0].split())
-
-
-def _resembling(refused: Sequence[RefusedLine], jobs: Mapping[int, Traits]) -> set[int]:
-    """Returns the jobs whose program or schedule occurs in a refused line."""
-    parts = {word for line in refused for word in re.findall(r"[\w.+-]+", line.text)}
-    parts |= {" ".join(line.text.split()[:5]) for line in refused}
-    return {job for job, one in jobs.items() if one.program in parts or one.schedule in parts}

@@ -1,4 +1,4 @@
-"""Finds what looks like a password in a crontab, so that the import can warn of it and keep it out of its output.
+"""Finds what looks like a password in a crontab, so that the import can refuse it and keep it out of its output.
 
 `secret_forms.py` says what looks like one. This module adds the syntax of crontabs and of the shell.
 """

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from raftsched.cli.crontab.file import Crontab, Remark
 from raftsched.cli.crontab.jobs import ImportedJob, ImportOptions, ValidLine, check_lines, spec_of_line, traits_of
 from raftsched.cli.crontab.kept_options import KeptOptions
-from raftsched.cli.crontab.matching import Matching, RefusedLine, Traits, match
+from raftsched.cli.crontab.matching import Matching, Traits, match
 from raftsched.client import JobSpec
 
 _NO_PROGRAM = "command"
@@ -33,17 +33,16 @@ class PlannedJob:
 
 @dataclass
 class ImportPlan:
-    """Each existing job that may still run is in exactly one of `planned`, `gone` and `kept`."""
+    """Each existing job that may still run is in `planned` or in `gone`, unless a line is refused.
+
+    A plan with a refused line is not carried out, and has no `gone`.
+    """
 
     options: ImportOptions
     planned: list[PlannedJob] = field(default_factory=list)
     refused: list[Remark] = field(default_factory=list)
     # The jobs whose line has been removed.
     gone: list[ImportedJob] = field(default_factory=list)
-    # The jobs without an accepted line that stay as they are, because their line may be among the refused ones.
-    kept: list[ImportedJob] = field(default_factory=list)
-    # One mistake can make many lines fail. So nothing is pruned if a setting is malformed, or if all lines are refused.
-    is_broken: bool = False
     notes: list[Remark] = field(default_factory=list)
     warnings: list[Remark] = field(default_factory=list)
 
@@ -65,23 +64,15 @@ def plan_import(
     kept = KeptOptions(crontab, options, jobs or former)
     lines, invalid = check_lines(crontab, kept.common)
     plan = ImportPlan(kept.common, refused=[*crontab.refused, *invalid])
-    plan.is_broken = crontab.has_unreadable_setting or bool(plan.refused and not lines)
-    # A line that has been changed to @reboot has no typo. It has left the schedule.
-    mistyped = [
-        RefusedLine(one.text, crontab.names.get(one.line, "").removeprefix(f"{options.queue}/"))
-        for one in plan.refused
-        if not one.text.lower().startswith("@reboot")
-    ]
     traits = traits_of(jobs, lines)
     # A line that takes its user from its job cannot be recognized by that user.
     comparable = [replace(one, user=kept.common.user) for one in traits] if kept.keeps_user else traits
-    matching = match([line.traits for line in lines], comparable, mistyped)
+    matching = match([line.traits for line in lines], comparable)
     undecided = _refuse_ambiguous(plan, lines, jobs, matching)
     accepted = {position: line for position, line in enumerate(lines) if position not in undecided}
     matched = set(matching.jobs.values())
-    for position, job in enumerate(jobs):
-        if position not in matched and not job.has_ended:
-            (plan.kept if plan.is_broken or position in matching.reserved else plan.gone).append(job)
+    if not plan.refused:
+        plan.gone = [job for position, job in enumerate(jobs) if position not in matched and not job.has_ended]
     own_jobs = {line: jobs[job] for line, job in matching.jobs.items()}
     names = _Names(plan, jobs, is_foreign, may_rename=may_rename).choose(accepted, own_jobs)
     for position, line in accepted.items():
@@ -98,14 +89,10 @@ def plan_import(
 def _refuse_ambiguous(
     plan: ImportPlan, lines: Sequence[ValidLine], jobs: Sequence[ImportedJob], matching: Matching
 ) -> set[int]:
-    """Refuses the ambiguous lines that could run against a pause, or beside a job that is kept, and returns them.
-
-    Their jobs are added to `matching.reserved`. The other ambiguous lines become new jobs.
-    """
+    """Refuses the ambiguous lines that could run against a pause, and returns them. The others become new jobs."""
     refused: dict[int, Remark] = {}
     for some, rivals in matching.ambiguous:
-        if any(jobs[job].is_paused or job in matching.reserved for job in rivals):
-            matching.reserved.update(rivals)
+        if any(jobs[job].is_paused for job in rivals):
             reason = (
                 f"cannot tell whether this is the line of {_listed([jobs[job].name for job in rivals])}; make one "
                 "change at a time, or write the job's name above its line, as in `# name: backup`"
@@ -139,7 +126,7 @@ class _Names:
         # The names of the existing jobs. Only a comment, or a move from another host, can give one to another job.
         self._existing = {job.name for job in jobs}
         # The names that no further line can get.
-        self._used = {job.name for job in (plan.kept if may_rename else jobs)}
+        self._used = set() if may_rename else set(self._existing)
         # The highest number that has been tried after each stem.
         self._numbers: Counter[str] = Counter()
 

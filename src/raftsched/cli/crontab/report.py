@@ -30,9 +30,9 @@ _SHOWN_RUNS = 3
 class Line:
     """The import's outcome for one line. `line` is 0 for an existing job whose line is no longer in the file.
 
-    `outcome` is one of: registered, unchanged, replaced, differs, refused, cancelled, left, would register, would
-    replace, would cancel. "replaced" means updated in place. "differs" and "left" mean that a job needs an update or a
-    cancellation that was not made.
+    `outcome` is one of: registered, unchanged, replaced, differs, refused, valid, cancelled, left, would register,
+    would replace, would cancel. "replaced" means updated in place. "differs" and "left" mean that a job needs an update
+    or a cancellation that was not made. "valid" means that nothing was done, because another line is refused.
     """
 
     line: int
@@ -82,7 +82,7 @@ class Report:
         click.echo(escape_controls(f"\nsource: {options.source}; queue: {options.queue}"))
         click.echo(f"time zone where no CRON_TZ is set: {options.time_zone}")
         if any(line.line and not line.user for line in taken):
-            click.echo("lines without a user run as the worker's user, which may be root; --user names another")
+            click.echo("a first import needs --user for the lines without a user")
         for line in taken:
             if line.reason:
                 click.echo(f"line {line.line}: {line.reason}" if line.line else f"job {line.job_id}: {line.reason}")
@@ -94,15 +94,20 @@ class Report:
             if line.outcome == "refused":
                 text = f"line {line.line} refused: {line.reason[:500]}\n    {line.text[:200]}"
                 click.echo(escape_controls(text), err=True)
+        if self.outcome.plan.refused:
+            click.echo("an import with a refused line changes nothing; correct those lines, or remove them", err=True)
 
 
 def report_of(outcome: Outcome, mode: Mode | None, notes: Sequence[Remark], warnings: Sequence[Remark]) -> Report:
     """Builds the report. `mode` is None without a cluster."""
     plan = outcome.plan
+    mode = None if plan.refused else mode
     # Without --sync, a job differs in one of the newer settings only if its option was given.
     given = [name for name in NEWER_SETTINGS if name not in plan.options.omitted]
     lines = [Line(one.line, "refused", one.text, reason=one.reason) for one in map(_masked, plan.refused)]
     lines += [_line(one, outcome.results.get(one.line.entry.line), mode, given) for one in plan.planned]
+    if plan.refused:
+        lines = [line if line.outcome == "refused" else replace(line, outcome="valid") for line in lines]
     lines.sort(key=lambda line: line.line)
     notes, warnings, results = [*notes, *plan.notes], [*warnings, *plan.warnings], None
     if mode is not None:
@@ -177,11 +182,9 @@ def _lines_of_removed(outcome: Outcome, mode: Mode) -> Iterator[Line]:
     def left(job: ImportedJob, reason: str) -> Line:
         return Line(0, "left", "", job.name, job.id, reason=reason)
 
-    for job in outcome.plan.kept:
-        yield left(job, "no accepted line matches this job; it stays as it is, since its line may be a refused one")
     for job in outcome.plan.gone:
         if not mode.sync:
-            yield left(job, "no accepted line matches this job; --sync cancels it")
+            yield left(job, "no line matches this job; --sync cancels it")
         elif job.id in outcome.obstacles:
             yield left(job, outcome.obstacles[job.id])
         else:
@@ -197,7 +200,7 @@ def _mass_cancellation(outcome: Outcome, mode: Mode) -> Iterator[Remark]:
     plan = outcome.plan
     moved = {one.line.traits.command for one in plan.planned if one.job and one.job.host == mode.move_from}
     lost = Counter(job.host for job in plan.gone if job.host == mode.move_from or job.shell.command not in moved)
-    staying = Counter(job.host for job in (*plan.kept, *(one.job for one in plan.planned if one.job)))
+    staying = Counter(one.job.host for one in plan.planned if one.job)
     may_be_mistaken = mode.move_from or any(one.job is None for one in plan.planned)
     for host, gone in lost.items():
         if not staying[host] or (gone >= staying[host] and may_be_mistaken):

@@ -90,11 +90,13 @@ class Rollout:
         self._owned_names: set[str] = set()
 
     def run(self, crontab: Crontab, check: Callable[[ImportPlan], None]) -> Outcome:
-        """Plans and makes the import. `check` is called with the plan before anything changes."""
+        """Plans and makes the import, unless a line is refused. `check` gets the plan before any change."""
         host_problem = self._host_problem()
         for _ in range(_ROUNDS):
             try:
                 plan = self._plan(crontab)
+                if plan.refused:
+                    return Outcome(plan)
                 if host_problem and plan.planned:
                     plan.warnings.append(Remark(0, "", host_problem))
                 self._check_channels(plan)
@@ -186,8 +188,7 @@ class Rollout:
         reasons = []
         for source, jobs in by_source.items():
             shells = [job.shell for job in jobs]
-            # An import without --user may have forgotten that option too.
-            commands = {(one.command, user) for one in shells for user in (one.user, None)}
+            commands = {(one.command, one.user) for one in shells}
             if 2 * (count := sum((line.command, line.user) in commands for line in lines)) < len(lines):
                 continue
             finding = f"the queue {options.queue} already runs {count:,} of these commands, from {source}"
@@ -242,13 +243,11 @@ class Rollout:
         return Outcome(plan, _by_line(new, self._apply([one.spec for one in new], new) if new else []))
 
     def _sync(self, plan: ImportPlan) -> Outcome:
-        planned, prune = plan.planned, not plan.is_broken
-        # A job that is listed as it is stays unchanged, and is not pruned.
-        kept = [job.spec for job in plan.kept if job.name and job.host == self._options.queue] if prune else []
+        planned = plan.planned
         # The preview validates everything before the first change, and shows the differences of the jobs to rename.
         displaced = {job.name for job in _displaced(plan)}
         now_named = [replace(one.spec, name=_name_in_preview(one, displaced)) for one in planned]
-        results = previews = self._apply([*now_named, *kept], planned, prune=prune, dry_run=True)
+        results = previews = self._apply(now_named, planned, prune=True, dry_run=True)
         if not self._mode.dry_run:
             gone = self._free_names(plan)
             # Only an application's own jobs can be pruned, and those of earlier releases have no owner yet.
@@ -258,7 +257,7 @@ class Rollout:
                 self._show(f"updated {done:,} of {len(planned):,} jobs")
                 if one.is_renamed:
                     self._update(one)
-            results = self._apply([*(one.spec for one in planned), *kept], planned, prune=prune)
+            results = self._apply([one.spec for one in planned], planned, prune=True)
         shown = [
             _after_renaming(one, preview) if one.is_renamed or self._mode.dry_run else result
             for one, preview, result in zip(planned, previews, results, strict=False)

@@ -1,5 +1,6 @@
 """The sample crontabs with the lines that they are expected to give, and helpers that run an import."""
 
+import getpass
 import json
 from pathlib import Path
 from typing import Any
@@ -7,6 +8,7 @@ from typing import Any
 from tests.unit.cli.conftest import CommandLine
 
 DIRECTORY = Path(__file__).parent / "data" / "crontabs"
+USER = getpass.getuser()
 
 # File -> (line, schedule, user, beginning of the command) of each line that is not a comment.
 LINES = {
@@ -41,7 +43,7 @@ def outcomes(document: dict[str, Any]) -> dict[int, str]:
     return {line["line"]: line["outcome"] for line in document["lines"]}
 
 
-def imported(cli: CommandLine, *arguments: str, code: int = 0) -> Any:
-    result = cli.run("--json", "crontab", "import", *arguments)
+def imported(cli: CommandLine, *arguments: str, code: int = 0, user: str | None = USER) -> Any:
+    result = cli.run("--json", "crontab", "import", *([f"--user={user}"] if user else []), *arguments)
     assert result.exit_code == code, (result.output, result.exception)
     return json.loads(result.stdout)

@@ -24,7 +24,7 @@ from raftsched.client import (
 from raftsched.client.errors import NodeTooOld
 from raftsched.model.cron_input import resolve_expression
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
-from tests.unit.cli.crontab.crontab_support import imported, outcomes, written
+from tests.unit.cli.crontab.crontab_support import USER, imported, outcomes, written
 
 pytestmark = pytest.mark.cluster
 
@@ -34,13 +34,16 @@ class Site:
 
     def __init__(self, cli: CommandLine, client: SyncClient, directory: Path) -> None:
         self.cli, self.client, self.directory = cli, client, directory
+        # The --user of every import that gives no other.
+        self.user: str | None = USER
 
     def arguments(self, text: str, queue: str = "db1") -> list[str]:
         file = written(self.directory, text + "\n")
-        return [file, "--user-format", "--tz=UTC", f"--queue={queue}", f"--namespace={self.client.namespace}"]
+        user = [f"--user={self.user}"] if self.user else []
+        return [file, "--user-format", *user, "--tz=UTC", f"--queue={queue}", f"--namespace={self.client.namespace}"]
 
     def load(self, text: str, *options: str, queue: str = "db1", code: int = 0) -> Any:
-        return imported(self.cli, *self.arguments(text, queue), *options, code=code)
+        return imported(self.cli, *self.arguments(text, queue), *options, code=code, user=None)
 
     def jobs(self) -> dict[str, Job]:
         return {job.name: job for job in self.client.list(linearizable=True) if job.state != JobState.CANCELLED}
@@ -51,7 +54,7 @@ class Site:
     def users(self) -> list[str | None]:
         return [json.loads(job.payload)["user"] for job in self.jobs().values()]
 
-    def earlier(self, expression: str, command: str, queue: str = "db1", user: str | None = None) -> Job:
+    def earlier(self, expression: str, command: str, queue: str = "db1", user: str = USER) -> Job:
         """Creates the job that releases up to 0.5.0 have made of a line."""
         source = str(self.directory / "tab")
         digest = hashlib.sha256(json.dumps([expression, "UTC", user, command, "", []]).encode()).hexdigest()[:16]
@@ -111,9 +114,14 @@ def test_another_checkout_does_not_double_the_jobs(site: Site) -> None:
     assert "doubled" in notes(site.load("@daily a\n@daily b", "--source=ann@laptop"))
 
 
-def test_an_import_that_has_lost_its_source_and_its_user_warns(site: Site) -> None:
-    site.load("@daily a", "--source=app", "--user=ann")
-    assert "its imports need --source app" in notes(site.load("@daily a", "--sync"))
+def test_an_import_never_leaves_the_user_to_the_worker(site: Site) -> None:
+    site.user, file = None, site.directory / "jobs.yaml"
+    for options in ([], ["--sync"], ["--plan"], ["--dry-run", f"--write={file}"]):
+        code, error = site.cli.failure("crontab", "import", *site.arguments("@daily a"), *options)
+        assert (code, "give --user" in error["advice"], file.exists()) == (2, True, False)
+    assert outcomes(site.load("@daily a", "--user=ann")) == {1: "registered"}
+    site.client.update("db1/a", payload=json.loads(site.jobs()["db1/a"].payload) | {"user": None})
+    assert site.cli.failure("crontab", "import", *site.arguments("@daily a"), "--sync")[0] == 2
 
 
 def test_the_dialect_is_kept_until_it_is_reset(site: Site) -> None:
@@ -142,17 +150,17 @@ def test_the_jobs_keep_their_time_zone_on_another_machine(site: Site, monkeypatc
 
 
 def test_a_line_keeps_its_own_user_and_a_new_line_gets_the_most_common(site: Site) -> None:
+    site.user = None
     site.earlier("0 2 1 6 *", "a", user="ann")
     site.load("0 2 1 6 * a\n@daily b\n@daily c", "--user=bob", code=1)
     text = "0 3 1 6 * a\n@daily b\n@daily c\n@daily new"
     assert "--user ann, --user bob" in notes(site.load(text, "--sync", "--move-from=db1", queue="db2"))
     assert site.users() == ["ann", "bob", "bob", "bob"]
-    site.load(text, "--sync", "--reset=user", queue="db2")
-    assert site.users() == [None] * 4
 
 
 @pytest.mark.parametrize("sync", [[], ["--sync"]])
 def test_a_new_line_inherits_the_options_but_no_setting_made_by_hand(site: Site, sync: list[str]) -> None:
+    site.user = None
     site.load("@daily a", "--user=ann", "--max-attempts=2", "--jitter=90s", "--start-deadline=0s", "--no-at-most-once")
     payload = json.loads(site.jobs()["db1/a"].payload) | {"user": "root"}
     by_hand = {"run_timeout": timedelta(seconds=2), "overlap": OverlapPolicy.REPLACE, "retry": {"max_attempts": 5}}
@@ -177,6 +185,7 @@ def test_the_time_zone_is_kept_while_every_line_is_under_cron_tz(site: Site, mon
 
 
 def test_a_job_without_recorded_options_is_unchanged_and_passes_on_its_user(site: Site) -> None:
+    site.user = None
     site.load("@daily a", "--user=ann")
     labels = {key: value for key, value in site.jobs()["db1/a"].labels.items() if ".option." not in key}
     site.client.update("db1/a", labels=labels, run_timeout=timedelta(seconds=2))
@@ -188,9 +197,9 @@ def test_a_job_without_recorded_options_is_unchanged_and_passes_on_its_user(site
     assert [job.run_timeout for job in site.jobs().values()] == [timedelta(seconds=2), None, None]
 
 
-@pytest.mark.parametrize("options", [[], ["--user=root"]])
-def test_an_outdated_or_unreadable_label_gives_no_new_line_to_root(site: Site, options: list[str]) -> None:
-    site.load("@daily a", *options)
+def test_an_outdated_or_unreadable_label_gives_no_new_line_to_root(site: Site) -> None:
+    site.user = None
+    site.load("@daily a", "--user=root")
     job = site.jobs()["db1/a"]
     # Release 0.6.0 changes the user, and leaves the labels as they are.
     payload = json.loads(job.payload) | {"user": "ann"}
@@ -200,12 +209,12 @@ def test_an_outdated_or_unreadable_label_gives_no_new_line_to_root(site: Site, o
 
 
 def test_an_emptied_crontab_keeps_the_user_that_it_had_last(site: Site) -> None:
+    site.user = None
     site.load("@daily a\n@daily b\n@daily c", "--user=root")
     site.load("@daily a", "--sync", "--user=nobody")
     site.load("# @daily a", "--sync")
     assert "--user nobody" in notes(site.load("@daily a\n@daily b", "--sync"))
     assert site.users() == ["nobody"] * 2
-    assert "run as the worker's user" in site.cli.text("crontab", "import", *site.arguments("@daily a", "web1"))
 
 
 def test_an_empty_mailto_does_not_silence_a_harmless_status(site: Site) -> None:
@@ -233,7 +242,7 @@ def test_the_import_warns_unless_a_rule_reports_the_failures_of_every_line(
 
 
 def test_a_written_file_keeps_its_options(site: Site) -> None:
-    write = f"--write={site.directory}/jobs.toml"
+    site.user, write = None, f"--write={site.directory}/jobs.toml"
     site.load("@daily a", "--dry-run", write, "--user=ann", "--overlap=allow", "--max-attempts=3")
     for options in (["--dry-run"], ["--plan"], ["--dry-run", "--sync", "--move-from=db1", "--queue=db2"]):
         assert "--user ann, --overlap allow, --max-attempts 3;" in notes(site.load("@daily b", write, *options))
@@ -311,26 +320,33 @@ def test_a_move_keeps_the_jobs_and_removes_their_doubles(site: Site) -> None:
 
 
 def test_an_edit_keeps_the_job_and_shows_its_plan_without_passwords(site: Site) -> None:
-    site.load("PGPASSWORD=hunter1\n0 2 * * * dump\n@daily gone\n@daily stays")
+    site.load("0 2 * * * dump\n@daily gone\n@daily stays")
+    payload = json.loads(site.jobs()["db1/dump"].payload)
+    site.client.update("db1/dump", payload=payload | {"env": payload["env"] | {"PGPASSWORD": "hunter1"}})
     site.client.pause("db1/dump")
     before = site.jobs()
-    text = "PGPASSWORD=hunter2\n0 3 * * * dump\n@daily stays"
+    text = "A=1\n0 3 * * * dump\n@daily stays"
     assert outcomes(site.load(text, code=1)) == {2: "differs", 3: "differs", 0: "left"}
     assert outcomes(site.load(text, "--plan")) == {2: "would replace", 3: "would replace", 0: "would cancel"}
     assert site.jobs() == before
     result = site.cli.run("crontab", "import", *site.arguments(text), "--sync")
     assert f"~ job db1/dump: updated (id {before['db1/dump'].id}), stays paused" in result.stdout
-    assert "cron.expression: 0 2 * * * -> 0 3 * * *\n    payload.env.PGPASSWORD: *** -> ***" in result.stdout
+    assert "cron.expression: 0 2 * * * -> 0 3 * * *\n" in result.stdout
+    assert "payload.env.PGPASSWORD: *** ->" in result.stdout
     assert "- job db1/gone: pruned" in result.stdout
     assert "hunter" not in result.output
 
 
-def test_a_typo_leaves_its_job_as_it_is_while_others_are_pruned(site: Site) -> None:
+@pytest.mark.parametrize(
+    "refused", ["0 25 * * * dump", "@reboot start", "PGPASSWORD=hunter2", "@daily a --token=hunter2"]
+)
+def test_a_refused_line_leaves_all_jobs_as_they_are(site: Site, refused: str) -> None:
     site.load("0 2 * * * dump\n@daily gone\n@daily stays")
     before = site.jobs()
     file = site.directory / "jobs.yaml"
-    assert "was not written" in notes(site.load("0 25 * * * dump\n@daily stays", "--sync", f"--write={file}", code=1))
-    assert site.jobs() == {name: before[name] for name in ("db1/dump", "db1/stays")}
+    text = f"{refused}\n@hourly stays\n@daily new"
+    assert "was not written" in notes(site.load(text, "--sync", f"--write={file}", code=1))
+    assert site.jobs() == before
     assert not file.exists()
 
 

@@ -21,7 +21,7 @@ from raftsched.cli.main import main
 from raftsched.client import SyncClient
 from raftsched.model.zones import zone
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
-from tests.unit.cli.crontab.crontab_support import DIRECTORY, LINES, REFUSED, imported, outcomes, written
+from tests.unit.cli.crontab.crontab_support import DIRECTORY, LINES, USER, imported, outcomes, written
 from tests.waiting import until
 
 CRONTAB = """\
@@ -40,29 +40,26 @@ CRON_TZ=Mars/Olympus
 
 
 @pytest.mark.cluster
-def test_valid_lines_are_registered_and_invalid_ones_reported(cli: CommandLine, tmp_path: Path) -> None:
-    document = imported(cli, written(tmp_path, CRONTAB), "--tz", "UTC", code=1)
+def test_lines_are_registered_only_once_none_is_refused(cli: CommandLine, tmp_path: Path) -> None:
+    file = written(tmp_path, CRONTAB)
+    for sync in ([], ["--sync"]):
+        document = imported(cli, file, "--tz", "UTC", *sync, code=1)
+        assert outcomes(document) == dict.fromkeys((4, 5, 6), "valid") | dict.fromkeys((7, 8, 9, 11), "refused")
     lines = {line["line"]: line for line in document["lines"]}
-    assert outcomes(document) == {
-        4: "registered",
-        5: "registered",
-        6: "registered",
-        7: "refused",
-        8: "refused",
-        9: "refused",
-        11: "refused",
-    }
     assert "@reboot" in lines[7]["reason"]
     assert "five fields" in lines[8]["reason"] or "day of week" in lines[8]["reason"]
     assert "61" in lines[9]["reason"]
     assert "CRON_TZ Mars/Olympus" in lines[11]["reason"]
+    document = imported(cli, written(tmp_path, CRONTAB.partition("@reboot")[0]), "--tz", "UTC")
+    assert outcomes(document) == dict.fromkeys((4, 5, 6), "registered")
+    lines = {line["line"]: line for line in document["lines"]}
     job = cli.document("job", "get", str(lines[4]["job_id"]))
     assert (job["handler"], job["cron"], job["time_zone"]) == ("shell.run", "30 2 * * *", "Europe/Berlin")
     assert json.loads(job["payload"]) == {
         "command": "echo ",
         "stdin": "in\n",
         "env": {"A": "b c", "CRON_TZ": "Europe/Berlin", "RAFTSCHED_REPORT_STDERR": "1"},
-        "user": None,
+        "user": USER,
     }
     assert (job["name"], job["overlap"], job["retry"]["max_attempts"]) == (lines[4]["name"], "SKIP", 1)
     assert (job["at_most_once"], job["start_deadline_ms"]) == (True, 3_600_000)
@@ -173,7 +170,7 @@ def test_a_running_command_finishes_after_its_line_is_edited_and_removed(cli: Co
 
 @pytest.mark.cluster
 def test_sync_cancels_all_jobs_only_for_a_non_empty_file(cli: CommandLine) -> None:
-    arguments = ("crontab", "import", "-", "--source", "eve@host")
+    arguments = ("crontab", "import", "-", "--source", "eve@host", "--user", "eve")
     (job,) = cli.document(*arguments, given=b"0 1 * * * a\n")["lines"]
     code, error = cli.failure(*arguments, "--sync", given=b"\n")
     assert (code, error["advice"]) == (2, "to cancel them all, import a file that holds only a comment")
@@ -247,7 +244,7 @@ def test_a_possible_user_column_requires_an_option(tmp_path: Path) -> None:
         (("--no-at-most-once", "--at-most-once-grace", "1h", "FILE"), "has no effect"),
         (("--move-from", "db1", "FILE"), "needs --sync"),
         (("--require-host", "FILE"), "give --plan"),
-        (("--reset", "user", "--user", "x", "FILE"), "contradicts --user"),
+        (("--reset", "jitter", "--jitter", "1m", "FILE"), "contradicts --jitter"),
         (("--plan", "FILE"), "give only one"),
         (("--write", "FILE", "FILE"), "must end in .yaml"),
         (("--write", "/no/such/jobs.yaml", "FILE"), "directory is missing"),
@@ -265,18 +262,20 @@ def test_text_output_has_a_table_notes_and_refused_lines(tmp_path: Path) -> None
     file = written(tmp_path, "MAILTO=root\n0 1 * * * a\n@reboot b\n")
     result = CliRunner().invoke(main, ["crontab", "import", "--dry-run", "--tz", "UTC", file])
     assert result.exit_code == 1
-    assert "would register" in result.stdout
+    assert "valid" in result.stdout
+    assert "changes nothing" in result.stderr
     assert "line 1: note: MAILTO" in result.stdout
     assert result.stderr.startswith("line 3 refused: @reboot")
 
 
 @pytest.mark.cluster
 @pytest.mark.parametrize("name", sorted(LINES))
-def test_the_samples_list_with_the_right_next_times(cli: CommandLine, name: str) -> None:
-    arguments = ("--system", "--tz", "America/New_York", "--queue", "idle", str(DIRECTORY / name))
+def test_the_samples_list_with_the_right_next_times(cli: CommandLine, tmp_path: Path, name: str) -> None:
+    file = written(tmp_path, (DIRECTORY / name).read_text().replace("@reboot", "#"))
+    arguments = ("--system", "--tz", "America/New_York", "--queue", "idle", file)
     before = datetime.now(zone("America/New_York"))
-    document = imported(cli, *arguments, code=1 if name in REFUSED or not LINES[name] else 0)
-    jobs = cli.document("job", "list", "--label", f"crontab.source={DIRECTORY / name}")["jobs"] if LINES[name] else []
+    document = imported(cli, *arguments, code=0 if LINES[name] else 1, user=None)
+    jobs = cli.document("job", "list", "--label", f"crontab.source={file}")["jobs"] if LINES[name] else []
     taken = [line for line in document["lines"] if line["outcome"] != "refused"]
     assert [job["name"] for job in jobs] == [line["name"] for line in taken]
     after = datetime.now(zone("America/New_York"))
@@ -356,7 +355,7 @@ def inside(root: Path, payload: dict[str, Any]) -> dict[str, Any]:
 def test_sync_cancels_nothing_when_a_setting_spoils_the_file(cli: CommandLine, tmp_path: Path) -> None:
     (job,) = imported(cli, written(tmp_path, 'A="b"\n0 1 * * * a\n'))["lines"]
     document = imported(cli, written(tmp_path, 'A="b\n0 1 * * * a\n'), "--sync", code=1)
-    assert outcomes(document) == {1: "refused", 2: "refused", 0: "left"}
+    assert outcomes(document) == {1: "refused", 2: "valid"}
     assert cli.document("job", "get", str(job["job_id"]))["state"] == "SCHEDULED"
 
 

@@ -1,4 +1,4 @@
-"""The import warns of what looks like a password, and never prints it."""
+"""The import refuses what looks like a password, and never prints it."""
 
 import pytest
 from click.testing import CliRunner
@@ -31,10 +31,14 @@ def output_of(text: str, *options: str) -> str:
         "@daily sshpass -p hunter2 ssh x",
         "SLACK=https://hooks.slack.com/services/T0/B0/hunter2",
         "@daily git pull https://ghp_hunter2hunter2@example.com/shop",
+        f"@daily raftsched backup -t rst_{'0' * 64}",
     ],
 )
-def test_a_password_gets_a_warning_and_is_masked(text: str) -> None:
+def test_a_password_is_refused_and_masked(text: str) -> None:
     for output in (output_of(text), output_of(text, "--json")):
+        assert "refused" in output
+        assert "would register" not in output
+        assert "/etc/raftsched-host/users/USER.env" in output
         assert "raftsched worker --shell --env-file FILE" in output
         assert "hunter2" not in output
 
@@ -49,7 +53,7 @@ def test_a_refused_line_is_masked_too(text: str) -> None:
         assert "hunter2" not in output
 
 
-def test_what_only_resembles_a_password_gets_no_warning() -> None:
+def test_what_only_resembles_a_password_is_accepted() -> None:
     text = """\
 PGPASSFILE=.pgpass
 SSH_KEY=/root/.ssh/id_rsa
@@ -57,6 +61,7 @@ KEYBOARD=de
 BYPASS=1
 TOKEN=
 @daily PGPASSWORD=$(cat /etc/pw) pg_dump -p 5432 --no-password shop
+@daily psql postgres://ann:$PW@db/shop
 @daily mysql -p"$PW" --password-file x; mkdir -p /a; curl https://example.com:8443/a@b
 """
-    assert parse_crontab(text.encode(), system=False).passwords == []
+    assert parse_crontab(text.encode(), system=False).refused == []

@@ -55,7 +55,9 @@ def dry_run(name: str) -> tuple[dict[str, Any], int]:
 def test_a_dry_run_lists_names_and_next_times_and_names_refused_lines(name: str) -> None:
     now = datetime.now(UTC)
     document, exit_code = dry_run(name)
-    taken = [line for line in document["lines"] if line["outcome"] == "would register"]
+    taken = [
+        line for line in document["lines"] if line["outcome"] == ("valid" if name in REFUSED else "would register")
+    ]
     refused = [line for line in document["lines"] if line["outcome"] == "refused"]
     assert [(line["line"], line["user"]) for line in taken] == [(line[0], line[2]) for line in LINES[name]]
     assert len({line["name"] for line in taken}) == len(taken)
