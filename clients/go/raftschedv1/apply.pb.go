@@ -162,7 +162,7 @@ type Ensured struct {
 	Outcome EnsureOutcome `protobuf:"varint,3,opt,name=outcome,proto3,enum=raftsched.v1.EnsureOutcome" json:"outcome,omitempty"`
 	// The id of the job or workflow; 0 if a dry run would create it.
 	Id uint64 `protobuf:"varint,4,opt,name=id,proto3" json:"id,omitempty"`
-	// The first 100 differences from the stored resource. With UNCHANGED, a repeated request has left them unapplied.
+	// The first 100 differences from the stored resource.
 	Differences []*FieldDifference `protobuf:"bytes,5,rep,name=differences,proto3" json:"differences,omitempty"`
 	// True if the job, or a step of the workflow, is paused. The request does not resume it.
 	Paused        bool `protobuf:"varint,6,opt,name=paused,proto3" json:"paused,omitempty"`
@@ -861,8 +861,8 @@ type ApplyRequest struct {
 	// Takes over resources that other applications own, instead of failing with OWNED_BY_OTHER.
 	TakeOver bool `protobuf:"varint,9,opt,name=take_over,json=takeOver,proto3" json:"take_over,omitempty"`
 	// Works like PauseJobRequest.request_id for each resource that the request changes: a repeated request does not
-	// change the resource, and reports UNCHANGED. A repeat with an id that an SDK has generated leaves the other
-	// resources alone too.
+	// change the resource. If the resource has changed since, the repeat fails with IDEMPOTENCY_CONFLICT. With an id that
+	// an SDK has generated, it reports UNCHANGED instead, and leaves the other resources alone too.
 	RequestId *string `protobuf:"bytes,10,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	// Has the cluster remember `request_id` for the whole request too. A repeat may then return no results.
 	RememberRequest bool `protobuf:"varint,11,opt,name=remember_request,json=rememberRequest,proto3" json:"remember_request,omitempty"`

@@ -66,22 +66,21 @@ class Resource:
         return declared_keys.declaration(*self.name)
 
     def plan(self, ctx: PlanContext) -> Plan:
-        """Returns the resource's plan, which is a no-op if this request id has already been applied to the resource."""
+        """Returns the resource's plan. If this request id was applied to the resource before, see `_repeat`."""
         try:
             with within(self.path):
                 plan = self.planner(self.wanted, ctx)
                 if plan.command.ByteSize() > _CHANGE_MAX_BYTES:
                     raise InvalidField(f"makes a log entry of more than {_CHANGE_MAX_BYTES:,} bytes")
         except RaftschedError:
-            # A retry of an applied request must not fail, although the upstreams, calendars or names that it needed may
-            # be gone by now.
+            # The upstreams, calendars or names that an applied request needed may be gone by now.
             if not (ctx.is_answered or (ctx.request_id and was_applied(ctx.view, self._once(ctx)))):
                 raise
-            return self._skip_as_retry(Plan(ctx, *self.name), ctx)
+            return self._repeat(Plan(ctx, *self.name), ctx, has_changed=True)
         if plan.writes and ctx.request_id:
             plan.command.once.CopyFrom(self._once(ctx))
             if ctx.is_answered or was_applied(ctx.view, plan.command.once):
-                return self._skip_as_retry(plan, ctx)
+                return self._repeat(plan, ctx, has_changed=plan.result.outcome != apply_pb2.ENSURE_OUTCOME_UNCHANGED)
         if plan.writes:
             ctx.replaced.update(plan.retiring_jobs)
         return plan
@@ -91,22 +90,19 @@ class Resource:
         fingerprint = keys.digest_key((ctx.owner.encode(), asked))[:FINGERPRINT_BYTES]
         return command_pb2.Once(about=declared_keys.about(self.key), key=ctx.request_id, fingerprint=fingerprint)
 
-    def _skip_as_retry(self, plan: Plan, ctx: PlanContext) -> Plan:
+    def _repeat(self, plan: Plan, ctx: PlanContext, *, has_changed: bool) -> Plan:
         """Turns the plan into a no-op, because an earlier call with the same request id has already applied it.
 
-        The result keeps its differences, so that the caller learns what was left undone.
+        A generated id proves that the call is a retry or a late copy. Under an id that the caller has chosen it may be
+        a rollback, so this raises IdempotencyConflict if the resource has changed since.
 
         The planner may have noted in `ctx.planned` that the resource's job names will refer to new jobs. This removes
         those notes, so that later plans resolve upstream names to the jobs that exist.
         """
-        unapplied = [*plan.result.differences]
-        if plan.writes and not unapplied and plan.result.outcome != apply_pb2.ENSURE_OUTCOME_UNCHANGED:
-            # A resource that would be created or pruned has no differing fields.
-            outcome = apply_pb2.EnsureOutcome.Name(plan.result.outcome).removeprefix("ENSURE_OUTCOME_").lower()
-            unapplied.append(apply_pb2.FieldDifference(field="outcome", before="unchanged", after=outcome))
+        if has_changed and not tags_of(ctx.request_id):
+            problem = f"has already been applied to {self.name[-1]!r}, which has changed since"
+            raise IdempotencyConflict(f"{problem}; use a new id to apply it again", field="request_id")
         plan.drop()
-        plan.result.differences.extend(unapplied)
-        ctx.skipped.append(self.name[-1])
         nodes = self.wanted.nodes if isinstance(self.wanted, apply_pb2.WorkflowDefinition) else ()
         for job in [self.wanted] if isinstance(self.wanted, job_pb2.Job) else [node.job for node in nodes]:
             ctx.planned.pop(job.name, None)
@@ -133,12 +129,6 @@ def plan_all(request: apply_pb2.ApplyRequest, ctx: PlanContext) -> list[tuple[Re
     ctx.pruned.update(job for one in found for job in range(one.id, one.id + one.count))
     resources = [*named.values(), *_prunes(request, found, ctx)]
     plans = {resource.key: resource.plan(ctx) for resource in sorted(resources, key=lambda one: one.stage)}
-    if ctx.skipped and not tags_of(ctx.request_id) and any(plan.writes for plan in plans.values()):
-        # Half a rollback could prune a job's successor without bringing the job back.
-        raise IdempotencyConflict(
-            f"has already been applied to {ctx.skipped[0]!r}, which has changed since; use a new id to apply it again",
-            field="request_id",
-        )
     if request.dry_run:
         _predict_calendars_in_use(plans.values(), request.namespace, ctx)
     return [(resource, plans[resource.key]) for resource in resources]

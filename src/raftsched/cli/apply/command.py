@@ -19,11 +19,10 @@ from raftsched.cli.connection import Connection, connects
 from raftsched.cli.parsing.input_warnings import warn, warn_about_weekdays
 from raftsched.cli.parsing.scope import OneValue
 from raftsched.cli.parsing.values import NON_EMPTY
-from raftsched.cli.printing.exit_codes import CONFLICT, EXIT_CODES_HELP, USAGE, Failure, exit_on_failure, failure_of
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, exit_on_failure, failure_of
 from raftsched.cli.printing.output import print_json
-from raftsched.client import EnsureOutcome, JobSpec, RaftschedError, WorkflowSpec
+from raftsched.client import JobSpec, RaftschedError, WorkflowSpec
 from raftsched.client.calls.ensure_calls import SLICE
-from raftsched.model.phrases import counted
 
 
 def _print_schema(context: click.Context, _option: click.Parameter, is_wanted: bool) -> None:
@@ -121,10 +120,6 @@ def apply(
         print_json({"application": application, "dry_run": dry_run, "results": results, **(shown if dry_run else {})})
     else:
         print_results(results, dry_run=dry_run, read=read)
-    if skipped := sum(bool(one.differences) and one.outcome == EnsureOutcome.UNCHANGED for one in results):
-        reason = "because this --request-id was used before; use a new one"
-        click.echo(f"{counted(skipped, 'change')} not applied, {reason}", err=True)
-        raise click.exceptions.Exit(CONFLICT)
 
 
 def _show_progress(done: int, total: int) -> None:

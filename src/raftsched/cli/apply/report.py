@@ -27,7 +27,7 @@ def print_results(results: Sequence[Ensured], *, dry_run: bool, read: Interprete
     printed below the resource.
     """
     for result in results:
-        if result.outcome != EnsureOutcome.UNCHANGED or result.paused or result.differences:
+        if result.outcome != EnsureOutcome.UNCHANGED or result.paused:
             print_result(result, dry_run=dry_run)
             for path, words in read.get((result.kind, result.name), {}).items():
                 click.echo(f"    {_shown(path)} is read as {words}")

@@ -1,4 +1,7 @@
-"""A delayed duplicate of an apply does not undo the changes that were made after the original call."""
+"""A delayed duplicate of an apply does not undo the changes that were made after the original call.
+
+Under an id that the caller has chosen it may be a rollback, and is refused.
+"""
 
 from dataclasses import replace
 from datetime import date
@@ -12,6 +15,7 @@ from tests.unit.api.apply.support import downstream, outcomes
 A = JobSpec("a", name="a", cron="* * * * *")
 CHAIN = [A, downstream("b", "a")]
 FLOW = WorkflowSpec("w", [Node("a", A)])
+GENERATED = f"auto.{1:032x}.{0:032x}"
 ON_WORKDAYS = [Calendar("holidays", dates=[date(2030, 1, 1)]), replace(A, calendars=["holidays"])]
 
 
@@ -21,35 +25,34 @@ ON_WORKDAYS = [Calendar("holidays", dates=[date(2030, 1, 1)]), replace(A, calend
 async def test_a_delayed_duplicate_succeeds_although_its_dependencies_were_pruned(
     sdk: Client, first: list[Any], later: list[Any]
 ) -> None:
-    await sdk.apply(first, application="shop", request_id="first")
+    await sdk.apply(first, application="shop", request_id=GENERATED)
     await outcomes(sdk, later)
     records = [one async for one in sdk.audit()]
-    again = await sdk.apply(first, application="shop", request_id="first")
+    again = await sdk.apply(first, application="shop", request_id=GENERATED)
     assert [one.outcome for one in again] == ["UNCHANGED", "UNCHANGED"]
     assert [one async for one in sdk.audit()] == records
 
 
 async def test_a_delayed_duplicate_leaves_a_job_with_its_new_owner(sdk: Client) -> None:
-    await sdk.apply([A], application="shop", request_id="first")
+    await sdk.apply([A], application="shop", request_id=GENERATED)
     await sdk.apply([A], application="other", take_over=True)
-    (again,) = await sdk.apply([A], application="shop", request_id="first")
+    (again,) = await sdk.apply([A], application="shop", request_id=GENERATED)
     assert (again.outcome, again.id) == ("UNCHANGED", 1)
-    with pytest.raises(IdempotencyConflict):
-        await sdk.apply([replace(A, priority=7)], application="shop", request_id="first")
 
 
-async def test_a_repeat_reports_the_differences_that_it_leaves(sdk: Client) -> None:
-    await sdk.apply([A], application="shop", request_id="first")
-    await sdk.apply([replace(A, priority=7)], application="shop")
-    (again,) = await sdk.apply([A], application="shop", request_id="first")
-    assert (again.outcome, [(one.field, one.before) for one in again.differences]) == ("UNCHANGED", [("priority", "7")])
-
-
-async def test_a_repeat_reports_a_job_that_it_does_not_bring_back(sdk: Client) -> None:
-    await sdk.apply([A], application="shop", request_id="first")
-    await sdk.apply([], application="shop", prune=True)
-    (again,) = await sdk.apply([A], application="shop", request_id="first")
-    assert (again.outcome, [one.field for one in again.differences]) == ("UNCHANGED", ["outcome"])
+@pytest.mark.parametrize(
+    ("first", "later"),
+    [([A], [replace(A, priority=7)]), ([A], []), (CHAIN, []), ([FLOW], [A]), (ON_WORKDAYS, [Calendar("holidays"), A])],
+)
+async def test_a_rollback_under_a_used_id_is_a_conflict(sdk: Client, first: list[Any], later: list[Any]) -> None:
+    for _ in range(2):
+        repeated = await sdk.apply(first, application="shop", request_id="first")
+    assert {one.outcome for one in repeated} == {"UNCHANGED"}
+    await outcomes(sdk, later)
+    records = [one async for one in sdk.audit()]
+    with pytest.raises(IdempotencyConflict, match="which has changed since; use a new id"):
+        await sdk.apply(first, application="shop", request_id="first")
+    assert [one async for one in sdk.audit()] == records
 
 
 async def test_a_rollback_under_an_earlier_id_is_not_applied_in_half(sdk: Client) -> None:

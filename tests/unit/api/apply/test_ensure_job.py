@@ -165,9 +165,10 @@ async def test_changing_the_upstreams_replaces_the_job(api: Api, sdk: Client) ->
 async def test_a_delayed_duplicate_undoes_nothing(sdk: Client) -> None:
     await sdk.ensure_job(NIGHTLY, request_id="old")
     await sdk.ensure_job(replace(NIGHTLY, priority=5))
-    assert (await sdk.ensure_job(NIGHTLY, request_id="old")).job.priority == 5
-    with pytest.raises(IdempotencyConflict):
-        await sdk.ensure_job(replace(NIGHTLY, priority=6), request_id="old")
+    for spec in (NIGHTLY, replace(NIGHTLY, priority=6)):
+        with pytest.raises(IdempotencyConflict):
+            await sdk.ensure_job(spec, request_id="old")
+    assert (await sdk.get(NIGHTLY.name)).priority == 5
 
 
 async def test_full_disks_refuse_only_new_jobs(api: Api, sdk: Client) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from google.protobuf.message import Message
 
-from raftsched.client import Calendar, JobSpec, LimitScope
+from raftsched.client import Calendar, IdempotencyConflict, JobSpec, LimitScope
 from raftsched.client.async_client import Client
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import MINUTE_MS
@@ -57,8 +57,10 @@ async def test_a_rollback_under_the_id_of_an_apply_that_changed_nothing_takes_ef
         (result,) = await sdk.apply([JobSpec("h", name="nightly", cron=cron)], application="app", request_id=request_id)
         return result.outcome
 
-    deployments = [("0 2 * * *", "a"), ("0 2 * * *", "b"), ("* 2 * * *", "c"), ("0 2 * * *", "b"), ("* 2 * * *", "c")]
-    assert [await deploy(*one) for one in deployments] == ["CREATED", "UNCHANGED", "UPDATED", "UPDATED", "UNCHANGED"]
+    deployments = [("0 2 * * *", "a"), ("0 2 * * *", "b"), ("* 2 * * *", "c"), ("0 2 * * *", "b")]
+    assert [await deploy(*one) for one in deployments] == ["CREATED", "UNCHANGED", "UPDATED", "UPDATED"]
+    with pytest.raises(IdempotencyConflict):
+        await deploy("* 2 * * *", "c")
     assert (await sdk.get("nightly")).cron == "0 2 * * *"
 
 

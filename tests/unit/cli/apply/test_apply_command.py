@@ -39,8 +39,7 @@ def test_a_rollback_that_its_request_id_stops_fails(cli: CommandLine) -> None:
     cli.text(*apply, given=file.replace(b"30d", b"40d"))
     result = cli.run(*apply, "--request-id", "good", given=file)
     assert result.exit_code == 4
-    assert "interval.every: 40d -> 30d" in result.stdout
-    assert "1 change not applied" in result.stderr
+    assert "'report', which has changed since; use a new id" in result.stderr
 
 
 def test_a_workflow_is_managed_by_its_name(cli: CommandLine) -> None:
