@@ -107,7 +107,8 @@ type ClaimRequest struct {
 	// The fencing token of the claiming execution's lease. If that lease ends before the key is completed, another
 	// attempt may take over the claim.
 	Token uint64 `protobuf:"fixed64,3,opt,name=token,proto3" json:"token,omitempty"`
-	// How long the key is kept after its last change, 1 s to 1 year; 7 days when unset.
+	// How long the key is kept after its last change, 1 s to 1 year. Unset means 7 days and, except with
+	// records_start or for a key of a step's form, also keep_while_unfinished.
 	Keep        *durationpb.Duration `protobuf:"bytes,4,opt,name=keep,proto3" json:"keep,omitempty"`
 	ExecutionId uint64               `protobuf:"varint,5,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	// Keeps the key beyond `keep` while the execution or its replay is unfinished, or is a dead letter that can be

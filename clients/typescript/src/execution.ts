@@ -39,7 +39,7 @@ const STEP_OPTIONS: Shape<StepOptions<unknown>> = {
 export interface Key {
   /** The key, which all handlers of a namespace share, whatever their language. Default: the idempotency key. */
   key?: string;
-  /** How long the cluster remembers the key. Default: 7 days. */
+  /** How long the cluster remembers the key. Default: 7 days, and while the execution can still run or be replayed. */
   keepMs?: number;
 }
 

@@ -176,7 +176,8 @@ class Context:
         Args:
             key: The key, within the job's namespace. Default: `idempotency_key`.
             keep: How long the key is stored after its last change, as a timedelta or in seconds. It never expires while
-                the attempt that claimed it is in progress. Default: 7 days.
+                the attempt that claimed it is in progress. Default: 7 days, and beyond that while the execution is
+                unfinished or can be replayed.
         """
         return Dedup(
             self._calls,

@@ -10,7 +10,7 @@ COMMENTS = {
     'raftsched.v1.ClaimRequest.namespace': '"default" when empty.',
     'raftsched.v1.ClaimRequest.key': '1–200 characters. The SDK\'s default is the idempotency key "JOB_ID@SCHEDULED_FOR_MS", in decimal. Use the same form in other languages, so that their handlers claim the same keys.',
     'raftsched.v1.ClaimRequest.token': "The fencing token of the claiming execution's lease. If that lease ends before the key is completed, another attempt may take over the claim.",
-    'raftsched.v1.ClaimRequest.keep': 'How long the key is kept after its last change, 1 s to 1 year; 7 days when unset.',
+    'raftsched.v1.ClaimRequest.keep': "How long the key is kept after its last change, 1 s to 1 year. Unset means 7 days and, except with records_start or for a key of a step's form, also keep_while_unfinished.",
     'raftsched.v1.ClaimRequest.keep_while_unfinished': 'Keeps the key beyond `keep` while the execution or its replay is unfinished, or is a dead letter that can be replayed. Such a key of the form "IDEMPOTENCY_KEY/step/NAME" is a step in the execution\'s journal.',
     'raftsched.v1.ClaimRequest.step': 'Only for a step, under a lease that has a journal.',
     'raftsched.v1.ClaimRequest.records_start': 'Records that work has started: a successful claim also completes the key, without a result. A repeated claim finds the key completed, and `owner_token` says under which lease. The key is kept beyond `keep` until the execution has ended, as it has when it is a dead letter. Excludes keep_while_unfinished.',

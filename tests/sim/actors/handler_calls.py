@@ -96,7 +96,9 @@ class HandlerCalls:
         keep_ms = rng.choice(KEEP_MS)
         known = self._ledger.keys.done.get(key)
         request = dedup_pb2.ClaimRequest(key=key, token=leased.token, execution_id=leased.execution)
-        request.keep.FromMilliseconds(keep_ms)
+        # The default keeps a key longer than any of KEEP_MS.
+        if leased.execution % 4:
+            request.keep.FromMilliseconds(keep_ms)
 
         def on_response(found: CallResult) -> None:
             if found.response is None:

@@ -24,6 +24,7 @@ from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import disk_refusal, key_writes, limits
 from raftsched.model.errors import InvalidField
+from raftsched.state.commands.dedup import is_step_key
 from raftsched.state.results import KeyClaimed, KeysChanged, KeysWritten, Rejected, Result
 from raftsched.state.rules.children.steps import check_error
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
@@ -178,13 +179,16 @@ def _claim_command(
     validate.check_id(token, "token")
     keep_ms = _keep_ms(request, "keep")
     step = request.step if request.HasField("step") else None
+    # A dead letter outlives the default `keep`, and its replay must find the key. On a step's key, the flag would also
+    # choose the journal.
+    lasts_by_default = not (request.HasField("keep") or request.records_start or is_step_key(key))
     return make(
         namespace=namespace,
         key=key,
         execution=execution,
         token=token,
         keep_ms=keep_ms,
-        keep_while_unfinished=request.keep_while_unfinished,
+        keep_while_unfinished=request.keep_while_unfinished or lasts_by_default,
         step=step,
         records_start=request.records_start,
     )

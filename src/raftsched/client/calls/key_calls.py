@@ -39,7 +39,8 @@ class KeyCalls(ClientPart):
         succeeds. The key is stored for `keep` after its last change, 7 days by default. Raises LeaseOver if the
         caller's own lease has ended.
 
-        With `keep_while_unfinished`, the key also stays while the execution is unfinished or can be replayed.
+        Without `keep`, or with `keep_while_unfinished`, the key also stays while the execution is unfinished or can be
+        replayed.
 
         With `records_start`, the claim also completes the key, which stays until the execution has ended. See
         `Context.claim_start`.
