@@ -84,7 +84,8 @@ func (e *Execution) Progress(value any, total float64, message string) error {
 	case !(total >= 0) || math.IsInf(total, 1):
 		return invalid("total", "must be a finite number of at least 0")
 	}
-	e.progress.Store(&pb.ProgressReport{Value: encoded, Total: total, Message: truncate(message, 2000), Sequence: e.reports.Add(1)})
+	message = truncate(e.client.config.tokens.mask(message), 2000)
+	e.progress.Store(&pb.ProgressReport{Value: encoded, Total: total, Message: message, Sequence: e.reports.Add(1)})
 	return nil
 }
 
@@ -114,7 +115,8 @@ var ErrKeyBusy = snooze(errors.New("another attempt has claimed the key"), busyK
 type Key struct {
 	// Name is the key itself. All handlers of a namespace share the same keys, whatever their language.
 	Name string
-	// Keep is how long the cluster remembers the key. Default: 7 days.
+	// Keep is how long the cluster remembers the key. Default: 7 days, and beyond that while the execution is
+	// unfinished or can be replayed.
 	Keep time.Duration
 }
 

@@ -18,22 +18,33 @@ const (
 	longestSecretBytes = 16 << 10
 	// A shorter beginning of a secret reveals too little to be masked.
 	revealingBytes = 8
+
+	urlUser = `://[^\s"/:\[]*`
+	// A password may have an unescaped "@" or "/", which is often why an error quotes it. Digits before a "/" are a port.
+	urlPassword = `(?:[0-9]*[^\s"@/0-9][^\s"@/]*/[^\s"@:]*(?:@[^\s"/]*)?|[^\s"/]+)`
 )
 
 var (
-	// The secrets that are recognized by their form: access tokens, signing keys of webhooks, and private keys.
+	// The secrets that are recognized by their form: access tokens, signing keys of webhooks, private keys, and
+	// the passwords of URLs.
 	secretForms = []secretForm{
 		newSecretForm("rst_", `[0-9a-f]{32,}`, `[0-9a-f]*`),
 		newSecretForm("whsec_", `[A-Za-z0-9+/]{32,}=*`, `[A-Za-z0-9+/]*=*`),
 		newSecretForm("-----BEGIN ",
 			`[A-Z ]*PRIVATE KEY-----(?:(?:\s|\\+[rn])*[A-Za-z0-9+/=]{16,})+(?:[\w\s+/=\\]{0,32}-----END [A-Z ]*PRIVATE KEY-----)?`,
 			`[A-Z ]*(?:-{0,4}|PRIVATE KEY-----[\w\s+/=\\]*(?:-{1,5}[A-Z ]*-{0,4})?)`),
+		{"://", regexp.MustCompile("(" + urlUser + ":)" + urlPassword + "(@)"), regexp.MustCompile(urlUser + "(?::" + urlPassword + "?)?$")},
+		// JSON may have the third spelling.
+		queryPassword("?password="), queryPassword("&password="), queryPassword(`\u0026password=`),
 	}
+	// publicStart matches the part of an unfinished URL that is no secret.
+	publicStart = regexp.MustCompile(`^(?:://[^:]*:?|[?&]password=)`)
 	// A token that is short, a word or a number may occur in a text by chance. It is masked only after "Bearer ".
 	ordinaryText = regexp.MustCompile(`^(?:.{0,7}|[A-Za-z][a-z]{0,14}|[A-Z]{0,15}|[0-9]{0,15})$`)
 )
 
 // A secretForm is a kind of secret that begins with start. unfinished matches one that the end of the text may have cut.
+// The two groups of whole, if it has them, stay on either side of the mask.
 type secretForm struct {
 	start             string
 	whole, unfinished *regexp.Regexp
@@ -41,6 +52,11 @@ type secretForm struct {
 
 func newSecretForm(start, rest, unfinishedRest string) secretForm {
 	return secretForm{start, regexp.MustCompile(start + rest), regexp.MustCompile(start + unfinishedRest + "$")}
+}
+
+func queryPassword(start string) secretForm {
+	label := regexp.QuoteMeta(start)
+	return secretForm{start, regexp.MustCompile("(" + label + `)[^\s"'&]+`), regexp.MustCompile(label + `[^\s"'&]*$`)}
 }
 
 // A spelling is one way to write a token, with the text that replaces it.
@@ -81,7 +97,7 @@ func (s *tokenSource) mask(text string) string {
 	}
 	for _, form := range secretForms {
 		if strings.Contains(text, form.start) {
-			text = form.whole.ReplaceAllString(text, masked)
+			text = form.whole.ReplaceAllString(text, "${1}"+masked+"${2}")
 		}
 	}
 	return text
@@ -128,8 +144,8 @@ func startOfPrefix(text, secret string) int {
 // maskUnfinished masks the text from unfinishedAt on, when nothing more follows. It may be a secret that was cut off.
 func (s *tokenSource) maskUnfinished(text string) string {
 	hidden := s.mask(text)
-	if hidden == text && len(text) >= revealingBytes {
-		return masked
+	if public := publicStart.FindString(text); hidden == text && len(text)-len(public) >= revealingBytes {
+		return public + masked
 	}
 	return hidden
 }

@@ -14,6 +14,16 @@ KIB = 1 << 10
 # About 200 KiB. Most of the bytes are inside a character, so a careless cut breaks one.
 LINES = [f"{number} {'€😀' * 70}\n" for number in range(400)]
 WHOLE = "".join(LINES).encode()
+# Each masked text, with the password that it had.
+URLS = {
+    "dumping postgresql://shop:***@db.example.org/shop\n": "k3Jd8sPq2mZx7Lw9",
+    "['redis://:***@a:6379/0', 'amqp://ann@example.org:***@b']": "p@ss:w'rd",
+    "mysql://root:***@db.example.org": "12a/b+c==",
+    "jdbc:postgresql://db/shop?password=***&user=ann&password=***": "hunter2",
+    "cut off at postgresql://shop:***": "k3Jd8sPq2m",
+    'https://example.org:8443/@ann {"a":"http://b:80","c":"d@e"} http://[::1]:80/f@g http://example.org': "",
+    "listening on http://example.org:8080": "",
+}
 
 
 def is_about(text: str, size_bytes: int) -> bool:
@@ -51,6 +61,16 @@ async def test_a_failure_keeps_both_ends_of_its_output(start_cluster: StartClust
         short = await cluster.write("a ", token[:9], token[9:], " b ", *token, " in order")
         note = await first_note(cluster, short, OUTPUT_KIND_FINAL)
         assert (note.output_head + note.output, note.omitted_bytes) == ("a *** b *** in order", 0)
+
+
+@rule("W16")
+async def test_the_password_of_a_url_is_masked_wherever_the_writes_end(start_cluster: StartCluster) -> None:
+    async with start_cluster() as cluster:
+        for masked, password in URLS.items():
+            text = masked.replace("***", password)
+            for pieces in ([text], [*text]):
+                note = await first_note(cluster, await cluster.write(*pieces), OUTPUT_KIND_FINAL)
+                assert note.output_head + note.output == masked
 
 
 @rule("W57")

@@ -15,7 +15,9 @@ from raftsched.cli.worker.shell_process import OUTPUT_TAIL_BYTES, CommandResult
 from raftsched.client import InvalidField, RetryPolicy, TlsFiles, Worker
 from raftsched.client.attempt.attempt_output import HANDLER_HEAD_BYTES, HANDLER_TAIL_BYTES
 from raftsched.client.attempt.notes import Notes
+from raftsched.client.messages import failure_reports
 from raftsched.client.messages.failure_reports import MAX_ERROR_BYTES, report_of
+from raftsched.client.types.progress import progress_report
 from raftsched.client.worker.logs import console_handler
 from raftsched.common import masking
 from raftsched.common.logs import event_formatter
@@ -175,3 +177,10 @@ def test_a_clients_key_in_place_of_its_file_is_not_quoted() -> None:
         TlsFiles(__file__, __file__, PRIVATE_KEY)
     assert caught.value.field == "key"
     assert "canary" not in str(caught.value)
+
+
+@pytest.mark.parametrize("password", ["k3Jd8sPq2mZx7Lw9", "e", "123456", "p@ss", "a/b+c==", "#x?y", "a:b", "a/b@c"])
+def test_the_password_of_any_url_is_masked_in_errors_and_progress(password: str) -> None:
+    text = "Command '['pg_dump', 'postgres://shop:{0}@db/shop']' failed; see https://db:8443/@ops?password={0}"
+    assert failure_reports.truncate(text.format(password)) == text.format("***")
+    assert progress_report(0, None, text.format(password)).message == text.format("***")

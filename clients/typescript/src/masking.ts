@@ -1,12 +1,20 @@
 /**
  * Masks secrets in errors, output and log lines: the process's own access tokens, and whatever has the form of an
- * access token, a webhook secret or a private key. Text is masked before it is truncated, because a part of a secret
- * would not match.
+ * access token, a webhook secret, a private key or a URL's password. Text is masked before it is truncated, because a
+ * part of a secret would not match.
  */
 
 const MASK = "***";
-/** The secrets that are recognized by their form. `unfinished` matches one that the end of the text may have cut. */
-const FORMS = [
+const URL_USER = /:\/\/[^\s"/:[]*/.source;
+/** A password may have an unescaped "@" or "/", which is often why an error quotes it. Digits before "/" are a port. */
+const URL_PASSWORD = /(?:[0-9]*[^\s"@/0-9][^\s"@/]*\/[^\s"@:]*(?:@[^\s"/]*)?|[^\s"/]+)/.source;
+/** The part of an unfinished URL that is no secret. */
+const PUBLIC_START = /^(?::\/\/[^:]*:?|[?&]password=)/;
+/**
+ * The secrets that are recognized by their form. `unfinished` matches one that the end of the text may have cut.
+ * `replacement` is for a form of which a part stays.
+ */
+const FORMS: { start: string; whole: RegExp; unfinished: RegExp; replacement?: string }[] = [
   { start: "rst_", whole: /rst_[0-9a-f]{32,}/g, unfinished: /rst_[0-9a-f]*$/ },
   { start: "whsec_", whole: /whsec_[A-Za-z0-9+/]{32,}=*/g, unfinished: /whsec_[A-Za-z0-9+/]*=*$/ },
   {
@@ -15,6 +23,18 @@ const FORMS = [
       /-----BEGIN [A-Z ]*PRIVATE KEY-----(?:(?:\s|\\+[rn])*[A-Za-z0-9+/=]{16,})+(?:[\w\s+/=\\]{0,32}-----END [A-Z ]*KEY-----)?/g,
     unfinished: /-----BEGIN [A-Z ]*(?:-{0,4}|PRIVATE KEY-----[\w\s+/=\\]*(?:-{1,5}[A-Z ]*-{0,4})?)$/,
   },
+  {
+    start: "://",
+    whole: new RegExp(`(${URL_USER}:)${URL_PASSWORD}@`, "g"),
+    unfinished: new RegExp(`${URL_USER}(?::${URL_PASSWORD}?)?$`),
+    replacement: `$1${MASK}@`,
+  },
+  ...["?", "&"].map((separator) => ({
+    start: `${separator}password=`,
+    whole: new RegExp(`([${separator}]password=)[^\\s"'&]+`, "g"),
+    unfinished: new RegExp(`[${separator}]password=[^\\s"'&]*$`),
+    replacement: `$1${MASK}`,
+  })),
 ];
 /** Output is held back for at most this long a secret. A private key of 16,384 bits fits. */
 const LONGEST_SECRET = 16 << 10;
@@ -47,7 +67,7 @@ export function registerToken(token: string): void {
 export function mask(text: string): string {
   let masked = text;
   for (const [spelling, replacement] of spellings) masked = masked.replaceAll(spelling, replacement);
-  return FORMS.reduce((rest, { whole }) => rest.replace(whole, MASK), masked);
+  return FORMS.reduce((rest, { whole, replacement }) => rest.replace(whole, replacement ?? MASK), masked);
 }
 
 /**
@@ -76,7 +96,8 @@ export function unfinishedAt(fullText: string): number {
 /** Masks the text from `unfinishedAt` on, when nothing more follows. It may be a secret that was cut off. */
 export function maskUnfinished(text: string): string {
   const masked = mask(text);
-  return masked === text && text.length >= REVEALING_LENGTH ? MASK : masked;
+  const shown = PUBLIC_START.exec(text)?.[0] ?? "";
+  return masked === text && text.length - shown.length >= REVEALING_LENGTH ? shown + MASK : masked;
 }
 
 /** Returns the first position from which the rest of the text is a proper prefix of the secret. */

@@ -1,7 +1,8 @@
 """Masks secrets in the text that leaves a process: log lines, errors, and the captured output of handlers.
 
 Code that reads a secret from a setting registers it here, and code that lets text out calls `mask`, before it truncates
-the text. Access tokens, webhook secrets and private keys are also recognized by their form, without being registered.
+the text. Access tokens, webhook secrets, private keys and the passwords of URLs are also recognized by their form,
+without being registered.
 
 A secret that could be ordinary text, such as "abc" or "password", is masked only directly after its label, as in
 "key=abc". Masking it everywhere would garble the text, and the gaps would reveal the secret.
@@ -41,11 +42,17 @@ _IN_HTML = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;",
 _WORD = re.compile(r"[A-Za-z0-9]+")
 _BASE64 = re.compile(r"([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?")
 _PUBLIC_HEADER = re.compile(r"accept(-.*)?|content-.*|host|user-agent", re.IGNORECASE)
+_URL_USER = r"""://[^\s"/:\[]*+:"""
+# A password may have an unescaped "@" or "/", which is often why an error quotes it. Digits before a "/" are a port.
+_URL_PASSWORD = r"""[0-9]*+[^\s"@/][^\s"@/]*+/[^\s"@:]*+(?:@[^\s"/]*)?|[^\s"/]+"""
+_QUERY_PASSWORD = r"""[?&]password=([^\s"'&]+)"""
 # The secrets that are recognized by their form. Each pattern comes with a literal part, which is much faster to search
 # for. Its first group is the secret.
 _FORMS = (
     (TOKEN_PREFIX, re.compile(rf"({TOKEN_PREFIX}[0-9a-f]{{32,}})")),
     ("whsec_", re.compile(r"(whsec_[A-Za-z0-9+/]{32,}=*)")),
+    ("://", re.compile(f"{_URL_USER}({_URL_PASSWORD})@")),
+    ("password=", re.compile(_QUERY_PASSWORD)),
     (
         "PRIVATE KEY-----",
         re.compile(
@@ -59,6 +66,8 @@ _FORMS = (
 _UNFINISHED_FORMS = (
     (TOKEN_PREFIX, re.compile(rf"({TOKEN_PREFIX}[0-9a-f]*)\Z")),
     ("whsec_", re.compile(r"(whsec_[A-Za-z0-9+/]*=*)\Z")),
+    ("://", re.compile(rf"{_URL_USER}({_URL_PASSWORD})\Z")),
+    ("password=", re.compile(rf"{_QUERY_PASSWORD}\Z")),
     (
         "PRIVATE KEY-----",
         re.compile(r"(-----BEGIN [A-Z ]*PRIVATE KEY-----[\w\s+/=\\]*(?:-{1,5}(?:E[A-Z ]*-{0,4})?)?)\Z"),
@@ -197,7 +206,8 @@ class TextMask:
         text, begin = self._before + self.held + piece, len(self._before)
         spans = [span for span in _spans(text, _found_in(text)) if span[1] > begin]
         cut = _start_of_possible_secret(text)
-        if is_last and len(text) - cut >= _TELLING_PREFIX and len(text) > begin:
+        ends_in_host = any(start == cut and text.startswith("@", end) for start, end in spans)
+        if is_last and len(text) - cut >= _TELLING_PREFIX and len(text) > begin and not ends_in_host:
             spans = sorted([*spans, (cut, len(text))])
         for start, end in reversed(spans):
             if start < cut < end:

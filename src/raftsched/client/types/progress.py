@@ -7,6 +7,7 @@ from typing import Any
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages.frozen import frozen
+from raftsched.common import masking
 from raftsched.v1 import execution_pb2, worker_pb2
 
 # See ProgressReport in worker.proto.
@@ -40,7 +41,7 @@ def progress_report(value: object, total: float | None, message: str) -> worker_
         raise InvalidField(f"{total!r} is not a finite, non-negative number", field="total")
     if not isinstance(message, str):
         raise InvalidField("must be a str", field="message")
-    text = message[:MAX_MESSAGE_LENGTH].encode(errors="replace").decode()
+    text = masking.mask(message)[:MAX_MESSAGE_LENGTH].encode(errors="replace").decode()
     return worker_pb2.ProgressReport(value=encoded, total=total, message=text)
 
 
