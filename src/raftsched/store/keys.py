@@ -253,8 +253,9 @@ EXTRA_KEY = 21
 EXTRA_SCHEDULE_RECORD = 22
 EXTRA_REMOVED_SCHEDULE = 23
 EXTRA_LAST_RUN_DATE = 24
+EXTRA_PARKED = 25
 # The highest kind of extra.
-EXTRA_LAST = 24
+EXTRA_LAST = 25
 
 
 def extra(packed_job: bytes, kind: int) -> bytes:

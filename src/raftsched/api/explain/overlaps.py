@@ -9,7 +9,7 @@ from raftsched.state.queries.executions import ExecutionRecord
 from raftsched.state.queries.jobs import last_execution_row
 from raftsched.store import keys, rows
 from raftsched.store.executions import deferred_rows, orphan_rows
-from raftsched.store.jobs import job_table, key_holders, predecessors
+from raftsched.store.jobs import dormancy, job_table, key_holders, predecessors
 from raftsched.v1.explain_pb2 import Explanation
 
 # The most deferred executions that are counted ahead of one.
@@ -19,6 +19,9 @@ _MAX_COUNTED = 10_000
 def explain_overlap(ctx: ExplainContext, record: ExecutionRecord, subject: str) -> list[Explanation]:
     """Explains an execution that the overlap policy defers, or a retry that waits for its earlier attempt to stop."""
     packed_job, settings = keys.pack_id(record.row.job), record.profile
+    if keys.pack_id(record.id) in dormancy.parked_runs(ctx.view, packed_job):
+        summary = f"{subject} waits for its job to resume, because no worker had its task"
+        return [make_explanation("JOB_PAUSED", summary, "ask about the job", f"why {record.row.job}")]
     if record.row.token:
         found = _stopping(ctx, record.id, f"{subject} waits for the timed-out handler of its last attempt to stop")
     else:

@@ -17,6 +17,7 @@ from raftsched.state.rules.replacement import retirement
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import families
+from raftsched.store.jobs import dormancy
 
 # The end of the error message for an execution that is not waiting for a retry, by its state.
 _NOT_WAITING_REASON = {
@@ -78,6 +79,8 @@ def _awaited(context: ApplyContext, execution_key: bytes, execution_row: bytes) 
     """Returns what a FAILED or SNOOZED execution waits for; empty if that is only its retry."""
     if execution_row[rows.EXECUTION_CAUSE] & rows.HANDED_OVER:
         return "a retry that its worker has sent as another job; reschedule that job instead"
+    if execution_key in dormancy.parked_runs(context.writer, execution_row[rows.EXECUTION_JOB]):
+        return "its job to resume"
     if places.is_deferred(execution_row):
         if not context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).has_key:
             return "earlier runs, because of its job's overlap policy"

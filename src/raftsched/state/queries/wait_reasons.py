@@ -13,7 +13,7 @@ from raftsched.state.queries.jobs import JobRecord, get_profile
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.executions.families import NEVER_MS, Counts, Wait
-from raftsched.store.jobs import key_holders
+from raftsched.store.jobs import dormancy, key_holders
 
 # A function that returns the distinct sets of handlers that workers offer for a queue.
 WorkerGroupsOf = Callable[[str], Sequence[HandlerSet]]
@@ -27,6 +27,8 @@ def execution_wait_reason(view: View, worker_groups_of: WorkerGroupsOf, record: 
     if record.profile.has_key and row.status == ExecutionState.SNOOZED and not row.token:
         return describe_job_ahead(key_holders.job_ahead(view, row.job))
     if row.changed_ms == NEVER_MS:
+        if keys.pack_id(record.id) in dormancy.parked_runs(view, keys.pack_id(row.job)):
+            return "waits for its job to resume, because no worker had its task"
         ahead = "the timed-out handler of its last attempt to stop" if row.token else "earlier runs to end"
         return f"waits for {ahead}, because of its job's overlap policy"
     if row.status != ExecutionState.PENDING:

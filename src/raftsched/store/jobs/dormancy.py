@@ -4,7 +4,7 @@ The pause's note is the mark, and so also explains the pause wherever that is sh
 state/queries/task_schedules.py decides when a job becomes dormant, and when it wakes.
 """
 
-from raftsched.store import keys, rows
+from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import Reader
 from raftsched.store.jobs import job_table
 
@@ -18,3 +18,8 @@ def is_dormant(reader: Reader, job: int) -> bool:
         return False
     job_row = job_table.get(reader, keys.pack_id(job))
     return job_row is not None and job_row[rows.JOB_STATE] == rows.JOB_PAUSED
+
+
+def parked_runs(reader: Reader, packed_job: bytes) -> list[bytes]:
+    """Returns the keys of the executions that were parked; see state/rules/occurrences/parking.py."""
+    return id_columns.split_ids(reader.get(reader.tables.extras, keys.extra(packed_job, keys.EXTRA_PARKED)) or b"")

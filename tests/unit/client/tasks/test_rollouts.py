@@ -274,6 +274,38 @@ async def test_a_dormant_schedule_that_is_paused_by_hand_does_not_wake(fleet: Fl
     assert (await fleet.client.get("a")).state is JobState.PAUSED
 
 
+@pytest.mark.parametrize("sequel", ["a return", "a resume by hand", "newer code", "a month", "a cancel"])
+async def test_the_last_tick_before_dormancy_waits_without_spoiling_the_verdict(fleet: Fleet, sequel: str) -> None:
+    client, core = fleet.client, fleet.core
+    fleet.stop(await fleet.start({"a": 1}))
+    newer = await fleet.start({})
+    core.now_ms += GRACE_MS
+    core.fire()
+    assert (await client.health(linearizable=True)).verdict == "UNHEALTHY"
+    await fleet.run_round(newer)
+    assert (await client.get("a")).pause_note == dormancy.NOTE
+    assert (await client.health(linearizable=True)).verdict == "HEALTHY"
+    assert (await client.get_execution(1)).wait_reason == "waits for its job to resume, because no worker had its task"
+    if sequel == "a resume by hand":
+        await client.pause("a")
+        await client.resume("a")
+    elif sequel == "a cancel":
+        await client.cancel("a")
+    elif sequel == "a month":
+        core.now_ms += DORMANT_MAX_MS
+        await fleet.start({})
+    else:
+        code: Code = {"a": 1 if sequel == "a return" else None}
+        session = core.open_session()
+        core.apply(Command(name_handlers={"session": session, "handlers": ["a"]}))
+        await fleet.start(code)
+    await fleet.wait()
+    has_run = sequel not in ("a month", "a cancel")
+    assert (await client.get_execution(1)).state == ("SUCCEEDED" if has_run else "CANCELLED")
+    is_kept = sequel in ("a return", "a resume by hand")
+    assert ((await client.get(1)).state is not JobState.CANCELLED) == is_kept
+
+
 @pytest.mark.parametrize("evidence", ["a month", "newer code", "a script", "a beat process"])
 async def test_a_dormant_schedule_is_removed_once_it_is_known_to_be_unwanted(fleet: Fleet, evidence: str) -> None:
     name = "beat:shop:a" if evidence == "a beat process" else "a"
