@@ -10,7 +10,7 @@ from itertools import takewhile
 
 from raftsched.client import Ensured, RaftschedError
 from raftsched.state.results import Leased
-from tests.reference import advice, key_calls, outages, result_waits, tree_calls
+from tests.reference import advice, key_calls, outages, result_waits, standings, tree_calls
 from tests.reference.jobs import ENDS, MINUTE_MS, ONCE, Execution, Job, has_schedule, moment, ms
 from tests.reference.specs import SECRET, is_key_taken, is_tenant_full
 from tests.reference.world import RuleBroken, Step, World, attempt
@@ -36,6 +36,7 @@ RULES = {
     17: "An open circuit admits only probes, which a breaker spares. After an outage, all waiting work runs.",
     18: "Replays and other runs of a job wait exactly while its overlap policy has no place for them.",
     19: "An execution with `fifo` overtakes no other such execution that could start, unless it is a probe.",
+    20: "An unsuccessful run counts against a recurring job until a success makes up for it, even once it is removed.",
 }
 _MOST_LEASES_UNSERVED = 2
 
@@ -371,4 +372,5 @@ THEN: dict[Check, int] = {
     tree_calls.journals_are_shown: 16,
     outages.limits_allow_circuits: 17,
     overlap_defers_executions: 18,
+    standings.failures_count_until_a_success: 20,
 }

@@ -13,6 +13,7 @@ from raftsched.store.jobs.step_names import step_name
 from raftsched.store.records import alert_rows, feed_rows
 from raftsched.v1 import alert_pb2, event_pb2
 from tests.sim.checks.repeat_watch import RepeatWatch
+from tests.sim.checks.standing_watch import StandingWatch
 from tests.sim.checks.warning_watch import WarningWatch
 from tests.sim.world.timeline import Violation
 
@@ -32,10 +33,12 @@ class FeedWatch:
         self._messages = 0
         self._warnings = WarningWatch()
         self._repeats = RepeatWatch()
+        self._standings = StandingWatch()
 
     def execution_written(self, execution: int, old: bytes | None, new: bytes) -> None:
         if old is None or old[rows.EXECUTION_STATUS] != new[rows.EXECUTION_STATUS]:
             self._expected.append((execution, keys.unpack_id(new[rows.EXECUTION_JOB]), new[rows.EXECUTION_STATUS]))
+            self._standings.status_changed(new)
 
     def entry_applied(self, machine: Machine) -> None:
         view = machine.view()
@@ -59,6 +62,7 @@ class FeedWatch:
         self._expected.clear()
         self._warnings.succeeded(machine, [one[:2] for one in reported if one[2] == ExecutionState.SUCCEEDED])
         self._repeats.entry_applied(machine)
+        self._standings.entry_applied(machine)
         before, self._jobs = self._jobs, machine.count_jobs()
         if before is not None and before + added != self._jobs:
             raise Violation(f"the feed counts {before + added} jobs, and the state {self._jobs}")

@@ -4,6 +4,7 @@ A page may hold few or no jobs although more follow, because the search of one p
 """
 
 from contextlib import suppress
+from typing import cast
 
 from raftsched.api.jobs.messages import listed_job, run_message
 from raftsched.api.search.filters import check_job_filter, resolved_job_filter
@@ -11,12 +12,13 @@ from raftsched.api.search.paging import Listing, Paging, decode_text_token, enco
 from raftsched.api.search.search_page import SearchPage, job_progress, progress
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.model.errors import InvalidField
+from raftsched.state.memory import standings
 from raftsched.state.queries.jobs import listed_record, waiting_of
 from raftsched.state.queries.occurrences import recent_runs
 from raftsched.state.queries.search import contents, host_jobs, jobs
-from raftsched.state.queries.unsuccessful_runs import unsuccessful_run
 from raftsched.store import keys
 from raftsched.store.environment import Store, View
+from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.files.prefetch import Prefetcher
 from raftsched.store.rows import SkippedRow
 from raftsched.v1 import job_pb2
@@ -131,13 +133,24 @@ class JobListing:
             for run in recent_runs(view, record, self._request.recent_runs):
                 waiting = None if isinstance(run, SkippedRow) else waiting_of(view, *run)
                 job.recent_runs.append(run_message(run, waiting))
-            may_overlap = job.overlap == job_pb2.OVERLAP_POLICY_ALLOW
-            found, is_unknown = unsuccessful_run(view, job_id, record.row.last_execution, may_overlap=may_overlap)
-            if found:
-                job.unsuccessful_run.CopyFrom(run_message(found, waiting_of(view, *found)))
-            elif is_unknown:
-                job.unsuccessful_run.execution_id = record.row.last_execution
+            _add_standing(view, job, job_row)
         return job
+
+
+def _add_standing(view: View, job: job_pb2.Job, job_row: bytes) -> None:
+    """Sets the run that counts against the job. If there is none, flags the listed runs that no longer count."""
+    if (standing := standings.standing_of(view, keys.pack_id(job.id), job_row)) is None:
+        for run in (*job.recent_runs, job.last_run):
+            if run.outcome in (job_pb2.RUN_OUTCOME_DEAD_LETTER, job_pb2.RUN_OUTCOME_CANCELLED):
+                (execution_row,) = ExecutionReader(view).get_all([keys.pack_id(run.execution_id)])
+                run.has_recovered = standings.is_dead(execution_row) or not standings.is_repeat(execution_row)
+    elif found := ExecutionReader(view).get(keys.pack_id(standing.execution)):
+        waiting = waiting_of(view, standing.execution, found)
+        job.unsuccessful_run.CopyFrom(run_message((standing.execution, found), waiting))
+    else:
+        job.unsuccessful_run.execution_id = standing.execution
+        job.unsuccessful_run.outcome = cast("job_pb2.RunOutcome", standing.status)
+        job.unsuccessful_run.scheduled_for.FromMilliseconds(standing.tick_ms)
 
 
 def _name_key(page_token: str, scope: bytes) -> bytes:

@@ -35,7 +35,6 @@ class Status(StrEnum):
     NO_WORKER = "NO_WORKER"
     SKIPPED = "SKIPPED"
     CANCELLED = "CANCELLED"
-    UNKNOWN = "UNKNOWN"
     PAUSED = "PAUSED"
     WROTE_ERRORS = "WROTE_ERRORS"
     WAITING = "WAITING"
@@ -95,10 +94,14 @@ def host_statuses(
 def _status(job: Job, host: Host | None, error: str | None) -> HostStatus:
     # Replays and backfills of earlier ticks are the newest executions, but must not hide the latest tick.
     runs = [*job.recent_runs, *filter(None, [job.unsuccessful_run])]
-    executions = (run for run in runs if not run.skip_reason and run.outcome is not RunOutcome.UNSPECIFIED)
+    executions = (run for run in runs if not run.skip_reason)
     run = max(executions, key=lambda run: run.scheduled_for, default=job.last_run)
     skip = _latest_skip(job, run)
     findings: list[_Finding] = []
+    if run and run.has_recovered:
+        # The success is not listed, usually because retention has removed it.
+        findings.append((Status.SUCCEEDED, "the last run succeeded"))
+        run = None
     # An execution that misses its start deadline is cancelled, and the skip gives the reason.
     if run and not (skip and run.outcome is RunOutcome.CANCELLED and not run.attempt):
         findings.append((_STATUS_OF_OUTCOME.get(run.outcome, Status.WAITING), _describe(run)))
@@ -140,8 +143,6 @@ def _status(job: Job, host: Host | None, error: str | None) -> HostStatus:
 
 def _unsuccessful(run: Run, latest: Run | None) -> _Finding | None:
     """Returns the finding about a job's unsuccessful run, unless that of its `latest` run already says the same."""
-    if run.outcome is RunOutcome.UNSPECIFIED:
-        return Status.UNKNOWN, "too many runs have followed its latest tick to check them all"
     if run.outcome not in (RunOutcome.DEAD_LETTER, RunOutcome.FAILED, RunOutcome.CANCELLED):
         return Status.RETRYING, run.error or "an attempt has failed"
     is_latest = latest is not None and latest.execution_id == run.execution_id

@@ -25,6 +25,8 @@ class Run:
     skip_reason: str
     # If the outcome is SKIPPED, the number of skipped occurrences. `scheduled_for` is the last of them.
     skip_count: int
+    # The run is a dead letter or was cancelled, but the job has recovered from it. Set only in lists with recent runs.
+    has_recovered: bool = False
 
 
 def run_value(run: job_pb2.Run) -> Run:
@@ -38,4 +40,5 @@ def run_value(run: job_pb2.Run) -> Run:
         error=run.error,
         skip_reason=run.skip_reason,
         skip_count=run.skip_count,
+        has_recovered=run.has_recovered,
     )

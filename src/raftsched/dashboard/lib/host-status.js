@@ -16,7 +16,6 @@ const STATUSES = [
   "NO_WORKER",
   "SKIPPED",
   "CANCELLED",
-  "UNKNOWN",
   "PAUSED",
   "WAITING",
   "RUNNING",
@@ -69,11 +68,16 @@ function hostStatus(job, host) {
   // Replays and backfills of earlier ticks are the newest executions, but must not hide the latest tick.
   const recent = job.recent_runs.slice(0, RECENT_RUNS);
   const executions = recent.filter(({ skip_reason }) => !skip_reason);
-  if (job.unsuccessful_run?.outcome) executions.push(job.unsuccessful_run);
-  const run = executions.sort((one, other) => tickMs(other) - tickMs(one)).at(0) ?? job.last_run ?? undefined;
+  if (job.unsuccessful_run) executions.push(job.unsuccessful_run);
+  let run = executions.sort((one, other) => tickMs(other) - tickMs(one)).at(0) ?? job.last_run ?? undefined;
   const skip = latestSkip(recent, run);
   /** @type {Finding[]} */
   const findings = [];
+  if (run?.has_recovered) {
+    // The success is not listed, usually because retention has removed it.
+    findings.push(["SUCCEEDED", "the last run succeeded"]);
+    run = undefined;
+  }
   // An execution that misses its start deadline is cancelled, and the skip gives the reason.
   if (run && !(skip && run.outcome === "CANCELLED" && !run.attempt)) findings.push(runFinding(run));
   if (skip) {
@@ -114,8 +118,7 @@ function latestSkip(recent, run) {
  * @param {Api.Run} run @param {Api.Run | undefined} latest @returns {Generator<Finding>}
  */
 function* unsuccessfulFindings(run, latest) {
-  if (!run.outcome) yield ["UNKNOWN", "too many runs have followed its latest tick to check them all"];
-  else if (!["DEAD_LETTER", "FAILED", "CANCELLED"].includes(run.outcome))
+  if (!["DEAD_LETTER", "FAILED", "CANCELLED"].includes(run.outcome))
     yield ["RETRYING", run.error || "an attempt has failed"];
   else if (run.execution_id !== latest?.execution_id) yield runFinding(run);
 }

@@ -22,6 +22,7 @@ from raftsched.state.commands import dedup, grants
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Reclaimed
 from raftsched.state.rules import audit, expiry, key_sets
+from raftsched.state.rules.executions import standings
 from raftsched.state.rules.occurrences import ran_ahead
 from raftsched.state.rules.requests import generated_ids, idempotency_keys
 from raftsched.state.rules.retention import expired_executions, old_events, reindexing
@@ -48,6 +49,7 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
     """Examines about `limit` due rows of each source, and removes the expired ones. Raises InvalidField."""
     defaults, limit = defaults_of(command), max(1, min(command.limit, MAX_ROWS))
     _adopt_max_executions(context, defaults.executions)
+    standings.judge_some(context)
     removed = _forget_keys(context, command, limit)
     removed += key_sets.remove_expired(context, limit)
     removed += generated_ids.remove_released(context, limit)
@@ -73,6 +75,8 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
 def is_due(context: ApplyContext, settings: RetentionSettings | command_pb2.Reclaim, now_ms: int) -> bool:
     """Whether Reclaim has work. It reads only the first row of each source."""
     if settings.executions != expiry.default_max_executions(context) or _has_old_keys(context, settings, now_ms):
+        return True
+    if standings.has_unjudged(context):
         return True
     if ran_ahead.find_old(context, now_ms, 1) or context.access.removable(now_ms - grants.KEPT_MS):
         return True

@@ -17,6 +17,7 @@ from raftsched.state.commands import verify
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
 from raftsched.state.rules.circuits import of_workers
+from raftsched.state.rules.executions import standings
 from raftsched.store import keys
 from raftsched.store.checksums import coverage, new_store
 from raftsched.store.executions import journals
@@ -80,10 +81,15 @@ def _begin_checksums(context: ApplyContext, _command: command_pb2.SetLevel) -> N
     new_store.add_checksums(context.writer)
 
 
+def _begin_latest(context: ApplyContext, _command: command_pb2.SetLevel) -> None:
+    of_workers.begin_level(context)
+    standings.begin_level(context)
+
+
 # What the rise to a level writes, besides the format. Up to the lowest level, the store is new.
 _BEGINNINGS: dict[int, Callable[[ApplyContext, command_pb2.SetLevel], None]] = {
     2: _begin_feed,
     LEVEL_WITH_BUDGET: _begin_journals,
     coverage.FIRST_LEVEL: _begin_checksums,
-    levels.LEVEL_9: lambda context, _command: of_workers.begin_level(context),
+    levels.LEVEL_9: _begin_latest,
 }

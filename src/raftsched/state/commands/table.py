@@ -66,6 +66,7 @@ from raftsched.state.results import Result
 from raftsched.state.rules import expiry
 from raftsched.state.rules.children import cancelling, counting, journal, signals, spawning, unjournaled_waits
 from raftsched.state.rules.dependencies import work_queue
+from raftsched.state.rules.executions import standings
 from raftsched.state.rules.job_keys import holders, outdating, places
 from raftsched.state.rules.metrics import event_counters
 from raftsched.state.rules.occurrences import deferral, overlap
@@ -165,6 +166,7 @@ APPLY: dict[str, Apply] = {
 # The callbacks that are notified when executions finish, in this order.
 COMPLETION_LISTENERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], None], ...] = (
     counting.on_executions_ended,
+    standings.on_executions_ended,
     pause_on_failures,
     work_queue.on_executions_ended,
     holders.on_executions_ended,

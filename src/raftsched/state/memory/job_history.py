@@ -1,4 +1,4 @@
-"""Reads a job's executions, newest first, for the code that evaluates alert rules."""
+"""Reads a job's executions, newest first, for the code that judges jobs and evaluates alert rules."""
 
 from collections.abc import Iterator
 
@@ -14,6 +14,11 @@ MAX_EXAMINED = 500
 
 
 def newest_first(reads: Reads, packed_job: bytes, newest: int, limit: int) -> Iterator[tuple[int, rows.ExecutionRow]]:
+    """Like `runs`, with decoded rows."""
+    return ((number, rows.ExecutionRow.unpack(row)) for number, row in runs(reads, packed_job, newest, limit))
+
+
+def runs(reads: Reads, packed_job: bytes, newest: int, limit: int) -> Iterator[tuple[int, bytes]]:
     """Yields the ids and rows of up to `limit` executions from `newest` back, skipping those that retention removed."""
     executions = ExecutionReader(reads)
     number = newest
@@ -22,9 +27,8 @@ def newest_first(reads: Reads, packed_job: bytes, newest: int, limit: int) -> It
             return
         execution_key = keys.pack_id(number)
         if execution_row := executions.get(execution_key):
-            execution = rows.ExecutionRow.unpack(execution_row)
-            yield number, execution
-            number = execution.previous
+            yield number, execution_row
+            number = rows.number_at(execution_row, rows.EXECUTION_PREVIOUS)
         else:
             number = keys.unpack_id(beyond_gap(reads, packed_job, execution_key))
 

@@ -1,13 +1,15 @@
 """Finds the jobs that are currently failing, by searching the newest failures.
 
 A job is failing while an execution that has failed is still being retried. A dead letter that has been neither replayed
-nor discarded counts too: until the job succeeds again, or for a day if the job is a one-off. The execution index, which
-lists executions by state, lets the search skip any number of successes without reading them.
+nor discarded counts too: until a success makes up for it (state/memory/standings.py), and for at most a day if the
+job is a one-off. The execution index, which lists executions by state, lets the search skip any number of successes
+without reading them.
 
 If a worker has sent the retry as another job, that job is the failing one, until it ends (handovers.py).
 A recurring job whose runs keep being replaced is failing too (replaced_runs.py).
 """
 
+from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import islice
@@ -16,12 +18,12 @@ from typing import NamedTuple
 from raftsched.model.failure_groups import SILENT_EXIT
 from raftsched.model.limits import DAY_MS
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.memory.standings import has_failed, is_dead, standing_of
 from raftsched.state.queries.failure_groups import failure_group_of
 from raftsched.state.queries.handovers import is_handover, waiting_retries
-from raftsched.state.queries.replaced_runs import busy_jobs, replaced_runs, replacing_jobs
+from raftsched.state.queries.replaced_runs import busy_jobs, keeps_being_replaced, replacing_jobs
 from raftsched.state.queries.search.executions import chain, newest_first
 from raftsched.state.queries.search.progress import Found, take
-from raftsched.state.queries.unsuccessful_runs import History, has_failed, is_dead
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.failures import error_of
@@ -49,7 +51,8 @@ class FailingJob:
     attempt.
 
     `workflow` is 0 unless the job is a workflow's step. If `is_retry`, the job is the retry of another job, to which
-    `latest` belongs. If `replaced` is not 0, so many runs in a row were replaced, up to `latest`.
+    `latest` belongs. If `replaced` is not 0, so many runs in a row were replaced, and `latest` is the last of them
+    or, once that is removed, the run that has replaced it.
     """
 
     id: int
@@ -99,14 +102,10 @@ def failing_jobs(view: View, now_ms: int, dead_letters: Sequence[int] = ()) -> F
     unresolved = [one for one in given if not is_resolved(one[1])]
     failed = sorted({*dead.items, *waiting.items, *in_flight.items, *unresolved}, reverse=True)
     found, minor = _split_minor(view, failed)
-    jobs: dict[int, FailingJob | None] = {}
-    histories: dict[int, History] = {}
-    for execution, execution_row in filter(lambda one: has_failed(one[1]) and not is_handover(one[1]), found):
-        job = rows.number_at(execution_row, rows.EXECUTION_JOB)
-        if (known := jobs.get(job)) is not None:
-            known.has_dead_letter |= is_dead(execution_row)
-        else:
-            jobs[job] = _if_failing(view, job, (execution, execution_row), now_ms, histories)
+    by_job: defaultdict[int, list[Found]] = defaultdict(list)
+    for one in filter(lambda one: has_failed(one[1]) and not is_handover(one[1]), found):
+        by_job[rows.number_at(one[1], rows.EXECUTION_JOB)].append(one)
+    jobs = {job: _if_failing(view, job, failures, now_ms) for job, failures in by_job.items()}
     ended = ExecutionFilter(states=["EXECUTION_STATE_CANCELLED"])
     scan = newest_first(view, ended, view.state().executions, only_failed=True)
     cancelled = take(scan, limit=_MAX_CANCELLED, max_cost=MAX_WORK)
@@ -116,13 +115,11 @@ def failing_jobs(view: View, now_ms: int, dead_letters: Sequence[int] = ()) -> F
             jobs[job] = FailingJob(job, handover, False, 0, _began_ms(handover[1]), False, is_retry=True)
     busy = [*islice(busy_jobs(view), MAX_FOUND + 1)]
     replacing = dict(replacing_jobs(view, busy))
-    for job, last_execution in replacing.items():
-        if jobs.get(job) is None and (replaced := replaced_runs(view, job, last_execution)):
-            since_ms, workflow = rows.number_at(replaced[-1][1], rows.EXECUTION_FIRED_MS), _workflow_of(view, job)
-            jobs[job] = FailingJob(job, replaced[0], True, workflow, since_ms, False, replaced=len(replaced))
+    for job, job_row in replacing.items():
+        jobs[job] = jobs.get(job) or _if_replaced(view, job, job_row)
     # A minor failure stands for its job only if no other failure does.
     for job, newest in minor.items():
-        jobs[job] = jobs.get(job) or _if_failing(view, job, newest, now_ms, {})
+        jobs[job] = jobs.get(job) or _if_failing(view, job, [newest], now_ms)
     # The search among PENDING, LEASED and RUNNING executions must read all ready executions, so a large backlog spends
     # its budget even without failures. That alone does not make the result partial: a retry that it misses is found
     # among the FAILED executions if it fails again.
@@ -131,7 +128,7 @@ def failing_jobs(view: View, now_ms: int, dead_letters: Sequence[int] = ()) -> F
     is_partial |= len(busy) > MAX_FOUND and bool(replacing)
     work = dead.examined + waiting.examined + in_flight.examined + _FOUND_WORK * len(failed)
     work += cancelled.examined + _FOUND_WORK * len(cancelled.items) + retries.work
-    work += _FOUND_WORK * (len(busy) + sum(history.links_read for history in histories.values()))
+    work += _FOUND_WORK * (len(busy) + len(by_job))
     is_crowded = bool(minor) and dead.next is not None
     return Failing(
         [job for job in jobs.values() if job is not None], is_partial or retries.is_partial, work, is_crowded
@@ -169,21 +166,28 @@ def streak_of(view: View, job: FailingJob) -> Streak:
     return Streak(executions, since_ms, is_partial=False)
 
 
-def _if_failing(view: View, job: int, failed: Found, now_ms: int, histories: dict[int, History]) -> FailingJob | None:
-    """`histories` keeps what was read of each job, for its next older failure."""
-    packed_job, execution_row = keys.pack_id(job), failed[1]
-    job_row = job_table.get(view, packed_job)
+def _if_failing(view: View, job: int, failures: Sequence[Found], now_ms: int) -> FailingJob | None:
+    """`failures` has the job's retries and unresolved dead letters, newest first."""
+    job_row = job_table.get(view, packed_job := keys.pack_id(job))
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return None
-    recurs = is_recurring(view, packed_job, job_row)
-    if is_dead(execution_row):
-        if not recurs and change_ms(execution_row) < now_ms - DAY_MS:
-            return None
-        if job not in histories:
-            histories[job] = History(view, job, rows.number_at(job_row, rows.JOB_LAST_EXECUTION))
-        if histories[job].has_recovered_from(failed):
-            return None
-    return FailingJob(job, failed, recurs, _workflow_of(view, job), _began_ms(execution_row), is_dead(execution_row))
+    recurs, standing = is_recurring(view, packed_job, job_row), standing_of(view, packed_job, job_row, failures)
+    since_ms = max(standing.since_ms, 0 if recurs else now_ms - DAY_MS) if standing else keys.MAX_MS
+    if not (counted := [one for one in failures if not is_dead(one[1]) or change_ms(one[1]) >= since_ms]):
+        return None
+    has_dead_letter = any(is_dead(execution_row) for _, execution_row in counted)
+    return FailingJob(job, counted[0], recurs, _workflow_of(view, job), _began_ms(counted[0][1]), has_dead_letter)
+
+
+def _if_replaced(view: View, job: int, job_row: bytes) -> FailingJob | None:
+    standing = standing_of(view, keys.pack_id(job), job_row)
+    if standing is None or not keeps_being_replaced(standing):
+        return None
+    # Retention keeps the newest execution of a job that has an unfinished one.
+    wanted = [keys.pack_id(standing.execution), job_row[rows.JOB_LAST_EXECUTION]]
+    (execution_key, execution_row), *_ = ExecutionReader(view).get_many(wanted)
+    latest = keys.unpack_id(execution_key), execution_row
+    return FailingJob(job, latest, True, _workflow_of(view, job), standing.since_ms, False, replaced=standing.replaced)
 
 
 def _workflow_of(view: View, job: int) -> int:

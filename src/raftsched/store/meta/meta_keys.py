@@ -31,6 +31,10 @@ META_SHARD_OWNERS = b"shard_owners"
 # that applies only up to the execution whose id is the value.
 META_CANCELLING = b"cancelling"
 META_REFUSED = b"refused"
+# Prefix, then a job's id: what has gone wrong since its last success; see jobs/standing_rows.py.
+META_STANDING = b"standing"
+# The first and the last id (u64) of the executions that have yet to be scanned for standings.
+META_UNJUDGED = b"unjudged"
 # Prefix, then a group of named schedules: their number (u64); see jobs/schedule_records.py.
 META_SCHEDULE_GROUP = b"schedule_group"
 # Prefix, then a job's id: its unfinished executions are listed in the table `unfinished`, although its overlap policy

@@ -1,18 +1,22 @@
 """The health report, job lists and `hosts` agree on which runs count against a job."""
 
 from datetime import timedelta
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from raftsched.cli.hosts.statuses import RECENT_RUNS, HostStatus, Status, host_statuses
-from raftsched.client import ExecutionNotFound, IfRunning, OverlapPolicy, RetryPolicy
+from raftsched.client import Client, ExecutionNotFound, IfRunning, OverlapPolicy, RetryPolicy
 from raftsched.internal.v1.command_pb2 import Command
-from raftsched.state.queries import unsuccessful_runs
+from raftsched.model import levels
 from raftsched.state.queries.failing import failing_jobs
 from raftsched.state.queries.replaced_runs import busy_jobs
 from raftsched.state.results import Leased
+from raftsched.state.rules.executions import standings
+from raftsched.store.meta.meta_keys import META_UNJUDGED
 from tests.unit.api.harness import Harness
+from tests.unit.api.support import running_api
 
 HOUR = timedelta(hours=1)
 
@@ -63,9 +67,7 @@ async def expire(harness: Harness, removed: int) -> None:
         await harness.client.get_execution(removed, linearizable=True)
 
 
-@pytest.mark.parametrize("links", [5, unsuccessful_runs.MAX_LINKS])
-async def test_a_backfill_hides_no_failure(harness: Harness, monkeypatch: pytest.MonkeyPatch, links: int) -> None:
-    monkeypatch.setattr(unsuccessful_runs, "MAX_LINKS", links)
+async def test_a_backfill_hides_no_failure(harness: Harness) -> None:
     job = await hourly(harness)
     harness.core.fail(today := harness.lease_after(hours=1))
     tick = harness.now
@@ -85,27 +87,92 @@ async def test_a_backfill_revives_no_failure(harness: Harness) -> None:
     assert await judged(harness) == (Status.SUCCEEDED, False)
 
 
-@pytest.mark.parametrize(("cancels", "status"), [(False, Status.SUCCEEDED), (True, Status.UNKNOWN)])
-async def test_beyond_the_bound_only_a_clean_history_is_a_success(
-    harness: Harness, monkeypatch: pytest.MonkeyPatch, cancels: bool, status: Status
-) -> None:
-    monkeypatch.setattr(unsuccessful_runs, "MAX_LINKS", 5)
-    job = await hourly(harness)
-    if cancels:
-        harness.fire_after(hours=1)
-        await harness.client.cancel_execution(1)
-    await backfill(harness, job, "s" * 8)
+async def test_a_failure_counts_after_its_run_is_removed(harness: Harness) -> None:
+    await hourly(harness)
+    harness.core.fail(harness.lease_after(hours=1))
+    tick = harness.now
+    await harness.client.discard([1])
+    await expire(harness, 1)
     found = await line(harness)
-    assert (found.status, found.is_problem) == (status, cancels)
+    assert (found.status, found.execution_id, found.scheduled_for) == (Status.FAILED, 1, tick)
+    running = start_next(harness)
+    assert (await line(harness)).status is Status.FAILED
+    harness.core.succeed(running)
+    assert await judged(harness) == (Status.SUCCEEDED, False)
 
 
-async def test_a_search_that_stops_early_is_no_success(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(unsuccessful_runs, "MAX_LINKS", 5)
-    monkeypatch.setattr(unsuccessful_runs, "MAX_SEARCH_WORK", 0)
+async def test_a_recovery_outlasts_its_success_and_a_later_backfill(harness: Harness) -> None:
     job = await hourly(harness)
     harness.core.fail(harness.lease_after(hours=1))
-    await backfill(harness, job, "s" * 8)
-    assert await judged(harness) == (Status.UNKNOWN, True)
+    harness.core.succeed(harness.lease_after(hours=1))
+    await expire(harness, 2)
+    assert await judged(harness) == (Status.SUCCEEDED, False)
+    await harness.client.create_backfill(job, harness.now - 9 * HOUR, harness.now - 7 * HOUR)
+    assert await judged(harness) == (Status.SUCCEEDED, False)
+    await harness.client.replay([1])
+    harness.core.fail(harness.lease_after(seconds=1))
+    assert await judged(harness) == (Status.SUCCEEDED, False)
+
+
+async def test_a_removed_replay_of_an_older_tick_hides_no_failure(harness: Harness) -> None:
+    await hourly(harness)
+    for _ in range(2):
+        harness.core.fail(harness.lease_after(hours=1))
+    await harness.client.replay([1])
+    harness.core.succeed(harness.lease_after(seconds=1))
+    await expire(harness, 3)
+    assert await judged(harness) == (Status.FAILED, True)
+    await harness.client.replay([2])
+    harness.core.succeed(harness.lease_after(seconds=1))
+    assert await judged(harness) == (Status.SUCCEEDED, False)
+
+
+async def test_a_failed_backfill_counts_unless_a_later_tick_has_succeeded(harness: Harness) -> None:
+    job = await hourly(harness)
+    await backfill(harness, job, "f")
+    running = start_next(harness)
+    assert await judged(harness) == (Status.FAILED, True)
+    harness.core.succeed(running)
+    await backfill(harness, job, "f")
+    assert await judged(harness) == (Status.SUCCEEDED, False)
+
+
+@pytest.mark.parametrize("scanned", [2, 1_000])
+async def test_jobs_keep_their_standings_when_the_level_rises(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, scanned: int
+) -> None:
+    monkeypatch.setattr(standings, "SCANNED_AT_ONCE", scanned)
+    async with running_api(tmp_path, level=levels.LOWEST) as api, Client([api.address]) as client:
+        harness = Harness(client, api.core)
+
+        async def verdicts() -> tuple[dict[str, bool], set[str]]:
+            jobs = {job.name: bool(job.unsuccessful_run) async for job in client.list(recent_runs=1, linearizable=True)}
+            return jobs, {summary.split()[2] for summary in await failing(harness)}
+
+        outcomes = {"failing": "sff", "recovered": "ffs", "retrying": "ssr", "fine": "sss"}
+        for name in outcomes:
+            await harness.create(name=name, queue=name, cron="@hourly", retry=RetryPolicy(max_attempts=2))
+        await harness.create(name="replaced", queue="replaced", cron="@hourly", overlap=OverlapPolicy.REPLACE)
+        for at in range(3):
+            harness.fire_after(hours=1)
+            session = api.core.open_session(queues=(*outcomes, "replaced"))
+            for name, letters in outcomes.items():
+                leased = api.core.lease(session, (name,))
+                if letters[at] == "s":
+                    api.core.succeed(leased)
+                else:
+                    api.core.fail(leased, permanent=letters[at] == "f")
+            api.core.started(api.core.lease(session, ("replaced",)))
+            api.core.close_session(session)
+        names = {"failing", "retrying", "replaced"}
+        expected = {name: name in names for name in (*outcomes, "replaced")}, names
+        assert await verdicts() == expected
+        api.core.apply(Command(set_level={"level": levels.STORED_STANDINGS}))
+        while api.core.machine.view().get(api.core.machine.view().tables.meta, META_UNJUDGED):
+            assert await verdicts() == expected
+            api.core.apply(Command(reclaim={"limit": 1}))
+        await expire(harness, 12)
+        assert await verdicts() == expected
 
 
 async def test_cancelled_runs_make_up_for_nothing_even_when_removed(harness: Harness) -> None:
@@ -117,7 +184,7 @@ async def test_cancelled_runs_make_up_for_nothing_even_when_removed(harness: Har
     assert await judged(harness) == (Status.CANCELLED, True)
     await expire(harness, 13)
     running = start_next(harness)
-    assert await judged(harness) == (Status.FAILED, True)
+    assert await judged(harness) == (Status.CANCELLED, True)
     harness.core.succeed(running)
     await expire(harness, 14)
     start_next(harness)
@@ -132,11 +199,7 @@ async def test_a_removed_backfill_makes_up_for_nothing(harness: Harness) -> None
     assert await judged(harness) == (Status.FAILED, True)
 
 
-@pytest.mark.parametrize("links", [5, unsuccessful_runs.MAX_LINKS])
-async def test_a_slow_failure_is_found_behind_any_number_of_successes(
-    harness: Harness, monkeypatch: pytest.MonkeyPatch, links: int
-) -> None:
-    monkeypatch.setattr(unsuccessful_runs, "MAX_LINKS", links)
+async def test_a_slow_failure_is_found_behind_any_number_of_successes(harness: Harness) -> None:
     await hourly(harness, overlap=OverlapPolicy.ALLOW)
     slow = harness.lease_after(hours=1)
     for _ in range(8):
@@ -146,24 +209,6 @@ async def test_a_slow_failure_is_found_behind_any_number_of_successes(
     assert await judged(harness) == (Status.FAILED, True)
     harness.core.succeed(harness.lease_after(hours=1))
     assert await judged(harness) == (Status.SUCCEEDED, False)
-
-
-async def test_a_healthy_overlapping_job_is_judged_by_its_last_success_alone(harness: Harness) -> None:
-    job = await hourly(harness, overlap=OverlapPolicy.ALLOW)
-    harness.core.fail(harness.lease_after(hours=1))
-    for _ in range(20):
-        harness.core.succeed(harness.lease_after(hours=1))
-    histories = []
-
-    class Observed(unsuccessful_runs.History):
-        def __init__(self, *arguments: Any) -> None:
-            super().__init__(*arguments)
-            histories.append(self)
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(unsuccessful_runs, "History", Observed)
-        found = await line(harness)
-    assert (found.job_id, found.status, [one.links_read for one in histories]) == (job, Status.SUCCEEDED, [1])
 
 
 async def replace_after(harness: Harness, *, fails: bool = False) -> Leased:
@@ -187,6 +232,8 @@ async def test_runs_that_keep_being_replaced_are_failing_until_one_finishes(harn
     await replace_after(harness)
     assert await failing(harness) == []
     third = await replace_after(harness)
+    assert await failing(harness) == ["The job sync had at least 2 runs in a row replaced before they finished."]
+    await expire(harness, 2)
     assert await failing(harness) == ["The job sync had at least 2 runs in a row replaced before they finished."]
     harness.core.succeed(third)
     assert await failing(harness) == []

@@ -32,8 +32,9 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import TABLE_NAMES, Store
 from raftsched.store.executions.families import NEVER_MS
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs import job_table, key_holders, key_rows
+from raftsched.store.jobs import dormancy, job_table, key_holders, key_rows, standing_rows
 from raftsched.store.meta import meta_keys
+from raftsched.store.meta.meta_keys import META_STANDING
 from raftsched.store.queues import circuit_rows, limit_rows
 from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
@@ -392,6 +393,7 @@ class Node:
         check_queue_stats(self.machine)
         self._check_due(jobs, executions)
         self._check_job_keys(jobs, executions, deferred=check_deferred(self.machine, table, executions))
+        self._check_standings(jobs, executions)
         self._check_ready(executions)
         self._check_leases(executions)
         self._check_limits(executions)
@@ -455,6 +457,14 @@ class Node:
             (number, job.schedule) for number, job in jobs.items() if job.state == rows.JOB_AWAITING_TICKS
         }
 
+    def _check_standings(self, jobs: dict[int, rows.JobRow], executions: dict[int, rows.ExecutionRow]) -> None:
+        for key in [key for key, _ in self.table("meta") if key.startswith(META_STANDING)]:
+            standing = standing_rows.get(self.machine.view(), packed_job := key.removeprefix(META_STANDING))
+            assert (job := keys.unpack_id(packed_job)) in jobs
+            if row := executions.get(standing.execution):
+                assert row.job == job
+                assert row.status != ExecutionState.SUCCEEDED
+
     def _check_job_keys(
         self, jobs: dict[int, rows.JobRow], executions: dict[int, rows.ExecutionRow], *, deferred: set[int]
     ) -> None:
@@ -469,7 +479,10 @@ class Node:
             if key_holders.job_ahead(view, own[0]):
                 held.add(jobs[own[0]].last_execution)
         behind |= {number for number in held if number and not executions[number].token}
-        assert behind - {0} | deferred == {
+        parked = {keys.unpack_id(key) for job in jobs for key in dormancy.parked_runs(view, keys.pack_id(job))}
+        parked = {one for one in parked & executions.keys() if executions[one].status == ExecutionState.SNOOZED}
+        assert all(jobs[executions[one].job].state == rows.JOB_PAUSED for one in parked)
+        assert behind - {0} | deferred | parked == {
             number for number, row in executions.items() if row.changed_ms == NEVER_MS and not row.token
         }
         unfinished = [row.job for row in executions.values() if row.status not in TERMINAL and row.job in jobs]

@@ -9,7 +9,7 @@ from raftsched.model import suspicion
 from raftsched.model.retry import CIRCUIT_OPEN_CLASS, jittered_ms
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
-from raftsched.state.rules.executions import attempts, completions, failures, run_times
+from raftsched.state.rules.executions import attempts, completions, failures, run_times, standings
 from raftsched.state.rules.executions.failures import Failure
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import arrays, keys, rows
@@ -75,6 +75,7 @@ def _fail(context: ApplyContext, ended: ExecutionBatch, errors: Sequence[bytes],
         waiting = retried.changed(status=ExecutionState.FAILED, suspicion=suspicion.NONE)
         context.executions.write(run_times.before_backoffs(context, waiting))
         context.due.put_retries(retried["job"], retried.ids, retry_ms[is_retried])
+        standings.on_unsuccessful(context, waiting)
     if len(retried) < len(failed):
         _make_dead_letters(context, failed.where(~is_retried), retry_ms[~is_retried] == _TOO_LATE)
 

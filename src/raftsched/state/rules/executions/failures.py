@@ -28,6 +28,7 @@ from raftsched.state.rules.executions import (
     healthy_runs,
     retries,
     run_times,
+    standings,
 )
 from raftsched.state.rules.executions.revoke import end_as_revoked
 from raftsched.state.rules.executions.transitions import DEAD_LETTER, FAIL, LOSE, SNOOZE
@@ -290,6 +291,9 @@ def _hand_over(context: ApplyContext, execution_key: bytes, execution_row: bytes
         failed = rows.changed_execution(failed, payload_bytes=0)
     status, retry_ms = FAIL[execution_row[_STATUS]], context.now_ms + failure.retry_after_ms
     schedule_retry(context, execution_key, failed, status, retry_ms, _first_began_ms(execution_row), failure.error)
+    standings.on_unsuccessful(
+        context, ExecutionBatch.of_rows([execution_key], context.executions.get_all([execution_key]))
+    )
 
 
 def _record(context: ApplyContext, execution_key: bytes, execution_row: bytes, outcome: int, failure: Failure) -> None:

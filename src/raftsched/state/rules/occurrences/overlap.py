@@ -16,7 +16,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.ended_executions import EndedExecutions
-from raftsched.state.rules.executions import payload_types, unfinished
+from raftsched.state.rules.executions import payload_types, standings, unfinished
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.jobs import completed_pause
@@ -313,6 +313,7 @@ def _replace(context: ApplyContext, packed_job: bytes) -> bool:
     for execution_key in execution_keys:
         execution_row = context.executions.get_all([execution_key])[0]
         revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REPLACED)
+        standings.on_replaced(context, execution_row)
     for owner in _jobs_with_orphans(context, packed_job):
         for family in list(islice(orphan_rows.below(context.writer, owner), REPLACE_AT_ONCE)):
             if not _has_unfinished_root(context, family):

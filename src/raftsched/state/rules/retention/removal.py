@@ -22,7 +22,7 @@ from raftsched.store.checksums.layout import ABOVE_ALL_KEYS
 from raftsched.store.cursors import ids_with_rows
 from raftsched.store.executions import families, shared_attempts
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.jobs import job_table, movable_payloads, retirement_flags
+from raftsched.store.jobs import job_table, movable_payloads, retirement_flags, standing_rows
 from raftsched.store.jobs import names as job_names
 from raftsched.store.meta import meta_keys
 from raftsched.store.records import trace_rows
@@ -98,6 +98,7 @@ def remove_closed_jobs(
     with context.writer.prefetching("payloads", arrays.unpack(b"".join(packed_jobs))):
         _remove_prefixed(context, context.tables.payloads, packed_jobs)
     outdating.forget(context, packed_jobs)
+    standing_rows.forget(context.writer, packed_jobs)
     with_extras = ids_with_rows(context.writer.cursor(context.tables.extras), b"", [*map(keys.unpack_id, packed_jobs)])
     prefixes = [packed_job + kind for packed_job in map(keys.pack_id, with_extras) for kind in _EXTRAS]
     _remove_prefixed(context, context.tables.extras, prefixes)
