@@ -34,7 +34,7 @@ from celery.exceptions import NotRegistered, Reject, WorkerShutdown
 from celery.platforms import EX_FAILURE
 
 from raftsched.celery import helper, internals, messages, protocol, revokes
-from raftsched.celery.beat.entries import PlainEntries
+from raftsched.celery.beat.entries import PlainEntries, options_for_entries
 from raftsched.celery.broker import TASK_PATIENCE_S, Broker
 from raftsched.celery.failures import failure
 from raftsched.celery.helper import Helper
@@ -179,8 +179,8 @@ class Intake:
         """Begins to serve the consumers of a new connection."""
         self._transport, self._broker, transport.feed = transport, transport.broker, self
         if self._helper is None:
-            self._entries = PlainEntries(self._consumer.app, self._broker.options)
-            self._entries.warn()
+            self._entries = PlainEntries(self._consumer.app, options_for_entries(self._consumer.app, self._broker))
+            self._entries.announce()
             self._start_helper()
         # At a reconnect, Celery drops the requests that its pool has not accepted yet.
         self._return(one for one in self._stages[Stage.RUNNING] if not internals.has_started(one.request))

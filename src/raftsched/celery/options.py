@@ -86,7 +86,7 @@ class Options:
     visibility_timeout: float = _DEFAULT_GRACE_S
     # Whether the names of tasks share a queue's slot time. Otherwise its tasks start in their order.
     fair_shares: bool = False
-    # "redis" or "rabbitmq", or empty if the application has not said which order it expects; see priorities.py.
+    # "redis" or "rabbitmq", or empty if the application has not said it, and may use no priorities.
     priority_order: str = ""
     priority_steps: tuple[int, ...] = (0, 3, 6, 9)
     # Only "round_robin" suits a worker with several queues.
@@ -97,8 +97,8 @@ class Options:
     keep_for: float | None = None
     # Whether a task's `rate_limit` applies to all workers together.
     shared_rate_limits: bool = False
-    # Whether workers register the entries of `beat_schedule` as schedules.
-    beat: bool = True
+    # Whether workers register the entries of `beat_schedule` as schedules. For None, see `options_for_entries`.
+    beat: bool | None = None
     # Whether they add Celery's cleanup of old results even if `beat_schedule` is empty.
     backend_cleanup: bool = False
 

@@ -3,6 +3,7 @@
 import logging
 import uuid
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 from celery import Celery
@@ -10,6 +11,7 @@ from celery import Celery
 from raftsched.celery import internals, sends
 from raftsched.celery.beat.names import CLEANUP, Names
 from raftsched.celery.beat.translation import NeedsBeat, timing_of
+from raftsched.celery.broker import Broker
 from raftsched.celery.failures import failure
 from raftsched.celery.internals import BeatEntry
 from raftsched.celery.options import Options
@@ -20,6 +22,19 @@ logger = logging.getLogger(__name__)
 
 # Beat does not send a tick again later, so a tick gets only a few quick attempts.
 _RETRY = RetryPolicy(max_attempts=3)
+
+
+def options_for_entries(app: Celery, broker: Broker) -> Options:
+    """Returns the broker's options. If they lack `beat`, it is true if one of the entries already has a schedule.
+
+    Celery's cleanup does not count, since `backend_cleanup` registers it alone. Raises BrokerUnavailable.
+    """
+    options = broker.options
+    if options.beat is not None or not internals.is_default_scheduler(app.conf.beat_scheduler):
+        return options
+    app.finalize()
+    names, own = Names(app.main, options), (name for name in app.conf.beat_schedule or () if name != CLEANUP)
+    return replace(options, beat=True) if any(broker.schedule(names.schedule(str(name))) for name in own) else options
 
 
 class PlainEntries:
@@ -40,11 +55,15 @@ class PlainEntries:
         self.entries: dict[str, BeatEntry] = {}
         # Why each of the other entries needs beat, by the entry's name.
         self.left_to_beat: dict[str, str] = {}
-        self.registers = options.beat and internals.is_default_scheduler(app.conf.beat_scheduler)
+        # Without the option `beat`, `backend_cleanup` registers the cleanup alone.
+        is_asked = options.backend_cleanup if options.beat is None else options.beat
+        self.registers = is_asked and internals.is_default_scheduler(app.conf.beat_scheduler)
         if self.registers or is_beat:
             for name, fields in self._read(options).items():
+                registers = self.registers and (options.beat or name == CLEANUP)
                 try:
-                    self._add(str(name), fields)
+                    if registers or is_beat:
+                        self._add(str(name), fields, registers=registers)
                 except NeedsBeat as reason:
                     self.left_to_beat[name] = str(reason)
 
@@ -56,7 +75,7 @@ class PlainEntries:
         wants_cleanup = self.registers and bool(own or options.backend_cleanup)
         return internals.default_entries(self._app) | own if wants_cleanup else own
 
-    def _add(self, name: str, fields: Mapping[str, Any]) -> None:
+    def _add(self, name: str, fields: Mapping[str, Any], *, registers: bool) -> None:
         if " at 0x" in name:
             # `add_periodic_task` has derived the name from the arguments. Each worker would register another schedule.
             raise NeedsBeat("its name has the address of an object: pass a name")
@@ -67,7 +86,7 @@ class PlainEntries:
             raise NeedsBeat(f"the default scheduler cannot read it: {error!r}") from error
         job = self.names.schedule(name)
         self.entries[job] = entry
-        if not self.registers:
+        if not registers:
             return
         if fields.get("last_run_at") is not None:
             raise NeedsBeat("it sets last_run_at")
@@ -76,15 +95,10 @@ class PlainEntries:
             job, name=job, queue=self.names.queue, payload=about, retry=_RETRY, **timing_of(entry.schedule)
         )
 
-    def warn(self) -> None:
-        """Says what a worker runs, and what it does not. A worker's default log level shows nothing below warnings."""
+    def announce(self) -> None:
+        """Says what a worker runs, and warns of what it does not."""
         if names := [self.entries[job].name for job in self.schedules]:
-            logger.warning(
-                "this worker sends these periodic tasks, even if no `celery beat` runs: %s.%s"
-                ' To turn that off, set "beat": False in broker_transport_options, or add ?beat=false to the URL',
-                ", ".join(map(repr, names)),
-                f" {CLEANUP} deletes the results that are older than result_expires." * (CLEANUP in names),
-            )
+            logger.info("this worker sends these periodic tasks: %s", ", ".join(map(repr, names)))
         for name, reason in self.left_to_beat.items():
             logger.warning("the entry %r of beat_schedule runs only while `celery beat` does, because %s", name, reason)
 

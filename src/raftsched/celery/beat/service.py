@@ -16,10 +16,11 @@ from functools import partial
 from typing import Any
 
 from raftsched.celery import internals, sends
-from raftsched.celery.beat.entries import PlainEntries
+from raftsched.celery.beat.entries import PlainEntries, options_for_entries
 from raftsched.celery.beat.gaps import SkippedTicks, was_due_before
 from raftsched.celery.broker import Broker, BrokerUnavailable
 from raftsched.celery.internals import BeatEntry, BeatService
+from raftsched.celery.options import Options
 from raftsched.client.messages.failure_reports import causes_of
 
 logger = logging.getLogger(__name__)
@@ -43,6 +44,17 @@ def join(service: Any) -> None:
     LeasedBeat(BeatService(service), broker).begin()
 
 
+def _options_for_entries(service: BeatService, broker: Broker) -> Options:
+    """Waits out an outage, as the wait for the lease does."""
+    while not service.is_stopping:
+        try:
+            return options_for_entries(service.app, broker)
+        except BrokerUnavailable as error:
+            logger.debug("beat has not read the cluster's schedules: %s", error)
+            time.sleep(_PAUSE_S)
+    return broker.options
+
+
 class LeasedBeat:
     """Guards one beat's scheduler. Only beat's own thread uses it.
 
@@ -56,7 +68,7 @@ class LeasedBeat:
         from raftsched.celery.beat.lease import BeatLease
 
         self._service, self._broker = service, broker
-        self._entries = PlainEntries(service.app, broker.options, is_beat=True)
+        self._entries = PlainEntries(service.app, _options_for_entries(service, broker), is_beat=True)
         self._names = self._entries.names
         is_default = internals.is_default_scheduler(service.scheduler_name)
         new_ticks = partial(BeatTicks, service.app, self._entries, registers=is_default and self._entries.registers)

@@ -108,7 +108,7 @@ def test_a_repeated_tick_sends_once_although_its_message_differs(shop: Shop) -> 
         "lazy": {"task": "elsewhere.report", "schedule": 60, "args": ["lazy", counter], "options": options},
         "broken": {"task": "shop.note", "schedule": 60, "kwargs": {"unknown": 1}},
     }
-    entries = PlainEntries(shop.app, Options(()))
+    entries = PlainEntries(shop.app, Options((), beat=True))
     first, repeat, second = (entries.send("beat:shop:lazy", tick) for tick in ("7@1000", "7@1000", "7@2000"))
     assert first == repeat
     assert [(f"sent {one['id']}", one["argsrepr"]) for one in sent(shop, "lazy")] == [
@@ -128,7 +128,7 @@ def test_the_cluster_accepts_every_form_of_translation(shop: Shop) -> None:
     forms = [rarest, crontab("*/5", "9-17"), 1.0005, schedule(7_200, relative=True), schedule(86_400, relative=True)]
     for number, form in enumerate(forms):
         shop.app.add_periodic_task(form, shop.call("note", f"né {number}"))
-    jobs = PlainEntries(shop.app, Options((), shop.namespace)).schedules.values()
+    jobs = PlainEntries(shop.app, Options((), shop.namespace, beat=True)).schedules.values()
     assert len(shop.client.create_many(jobs)) == len(forms)
     for job in jobs:
         shop.client.cancel(job.handler)
@@ -155,6 +155,24 @@ def test_an_entry_catches_up_once_and_leaves_with_the_last_worker_that_has_it(ne
     shop.client.cancel("beat:shop:old")
     until(lambda: {one.state for one in ticks(shop, "old")} == {ExecutionState.SUCCEEDED, ExecutionState.CANCELLED})
     assert len(settled_ticks(shop, "kept", 3)) == len(sent(shop, "kept"))
+
+
+def test_without_the_option_workers_run_only_schedules_that_the_cluster_has(new_shop: NewShop, node: Cluster) -> None:
+    shop = new_shop(node, {"beat": None}, beat_schedule=every(1, "plain"))
+    options = shop.settings["broker_transport_options"]
+    unasked, beat = shop.start_worker(), start_beat(shop)
+    until(lambda: senders(shop, "plain")[:2] == [beat.pid] * 2, "beat sends the entry")
+    assert (beat.terminate(), unasked.terminate()) == (0, 0)
+    assert not [*shop.client.list(recurring=True, linearizable=True)]
+
+    options["beat"] = True
+    asked = shop.start_worker()
+    until(lambda: ticks(shop, "plain"), "the entry has a schedule")
+    assert asked.terminate() == 0
+
+    options["beat"] = None
+    later = shop.start_worker()
+    until(lambda: later.pid in senders(shop, "plain"), "a worker without the option sends the entry")
 
 
 @pytest.mark.soak

@@ -13,7 +13,7 @@ from celery.schedules import crontab
 from raftsched.celery.beat.entries import PlainEntries
 from raftsched.celery.options import Options
 
-OPTIONS = Options(("a:7100",))
+OPTIONS = Options(("a:7100",), beat=True)
 HOURLY = {"hourly": {"task": "shop.bill", "schedule": 3_600}}
 
 
@@ -29,14 +29,14 @@ def test_entries_become_jobs_with_their_names_and_the_others_are_named(caplog: p
     app.add_periodic_task(0.5, app.signature("shop.poll"), name="fast")
     app.add_periodic_task(60, app.signature("shop.stamp", [BeatLazyFunc(int)]))
     app.conf.beat_schedule["described"] = {"task": "shop.bill", "schedule": 60, "description": "for Django"}
-    entries = PlainEntries(app, Options(("a:7100",), namespace="eu"))
+    entries = PlainEntries(app, Options(("a:7100",), namespace="eu", beat=True))
     hourly, nightly = entries.schedules.values()
     assert (hourly.name, hourly.handler, hourly.queue) == ("beat:shop:hourly", "beat:shop:hourly", "eu.celery.beat")
     assert nightly.handler.startswith("beat:shop:nightly_report-")
-    entries.warn()
+    with caplog.at_level("INFO", "raftsched.celery"):
+        entries.announce()
     announcement, fast, stamp, described = caplog.messages
-    assert "'hourly', 'Nightly report'." in announcement
-    assert '"beat": False' in announcement
+    assert "'hourly', 'Nightly report'" in announcement
     assert "'fast'" in fast
     assert "celery beat" in fast
     assert "pass a name" in stamp
@@ -55,12 +55,12 @@ def test_the_cleanup_is_added_only_to_a_schedule_of_the_applications_own(
     plain, late = (new_app(result_backend=f"file://{tmp_path}", beat_schedule={}) for _ in range(2))
     late.on_after_finalize.connect(lambda **_: late.add_periodic_task(60, late.signature("a"), name="a"), weak=False)
     entries = PlainEntries(plain, OPTIONS)
-    entries.warn()
+    entries.announce()
     assert (entries.schedules, caplog.messages) == ({}, [])
     entries = PlainEntries(late, OPTIONS)
-    entries.warn()
     assert [*entries.schedules] == ["beat:shop:celery.backend_cleanup", "beat:shop:a"]
-    assert "deletes the results" in caplog.text
+    alone = PlainEntries(late, Options(("a:7100",), backend_cleanup=True))
+    assert [*alone.schedules] == [*alone.entries] == ["beat:shop:celery.backend_cleanup"]
     # A beat that registers nothing sends the application's own entries only.
     bystander = PlainEntries(late, Options(("a:7100",), beat=False), is_beat=True)
     assert (bystander.schedules, [*bystander.entries]) == ({}, ["beat:shop:a"])
@@ -69,7 +69,8 @@ def test_the_cleanup_is_added_only_to_a_schedule_of_the_applications_own(
 def test_nothing_is_registered_with_another_scheduler_or_without_the_option() -> None:
     assert PlainEntries(new_app(beat_scheduler=PersistentScheduler), OPTIONS).schedules
     assert not PlainEntries(new_app(beat_scheduler="django"), OPTIONS).schedules
-    assert not PlainEntries(new_app(), Options(("a:7100",), beat=False)).schedules
+    for beat in (False, None):
+        assert not PlainEntries(new_app(), Options(("a:7100",), beat=beat)).schedules
 
 
 def test_two_applications_share_no_names() -> None:
