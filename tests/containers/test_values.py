@@ -49,6 +49,8 @@ def test_an_unknown_name_is_refused_in_every_section() -> None:
         ({"backup": {"keep": None}}, "missing property 'keep'|keep is required"),
         ({"nodes": {"podLabels": {"app.kubernetes.io/name": "x"}}}, "app.kubernetes.io/name"),
         ({"workers": {"env": {"KEY": {"valueFrom": {}}}}}, "workers/env/KEY"),
+        ({"workers": {"args": ["--shell"]}}, "--shell needs --queue"),
+        ({"workers": {"args": ["--http=http://web/jobs"]}}, "--http needs --queue or --handler"),
         ({"workers": {"args": ["a:b", "--grace=1m"], "graceSeconds": 5}}, "either this value or --grace"),
         (PLAINTEXT | {"workers": {"autoscaling": SCALING}}, "no workers to scale"),
         (PLAINTEXT | {"workers": {"args": ["a:b"], "autoscaling": SCALING | {"queues": []}}}, "list the queues"),

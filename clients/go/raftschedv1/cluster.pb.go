@@ -268,7 +268,7 @@ const (
 	HealthProblemKind_HEALTH_PROBLEM_KIND_ALARM HealthProblemKind = 2
 	// The latest attempt to deliver a message to an alert channel failed.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_CHANNEL HealthProblemKind = 3
-	// Executions are waiting in a queue that is not paused, but that no worker serves.
+	// Executions are waiting in a queue that is not paused, but that no worker serves for their namespace.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_NO_WORKER HealthProblemKind = 4
 	// Executions wait for a handler that no worker of their queue has.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_NO_HANDLER HealthProblemKind = 5

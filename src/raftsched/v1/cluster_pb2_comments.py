@@ -70,7 +70,7 @@ COMMENTS = {
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_NODE': 'A member is not connected, or not SERVING.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_ALARM': 'An alarm of the cluster, such as a full disk.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_CHANNEL': 'The latest attempt to deliver a message to an alert channel failed.',
-    'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_NO_WORKER': 'Executions are waiting in a queue that is not paused, but that no worker serves.',
+    'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_NO_WORKER': 'Executions are waiting in a queue that is not paused, but that no worker serves for their namespace.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_NO_HANDLER': 'Executions wait for a handler that no worker of their queue has.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_WORKER_EJECTED': 'A worker is proven broken: it keeps failing while other workers succeed. It gets only probes.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_WORKER_PROBED': 'A worker gets only probes, since its last attempts failed. The jobs may be at fault.',

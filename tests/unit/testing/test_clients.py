@@ -7,7 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.client import Client, InvalidField, JobNotFound, JobSpec, SyncClient, WaitTimeout, Worker
+from raftsched.client import (
+    Client,
+    InvalidField,
+    JobNotFound,
+    JobSpec,
+    SyncClient,
+    WaitTimeout,
+    Worker,
+    current_context,
+)
 from raftsched.testing import LocalCluster
 from raftsched.testing import cluster as cluster_module
 from tests.unit.api.support import running_api
@@ -24,6 +33,26 @@ async def test_any_client_gets_the_real_nodes_responses_and_errors(cluster: Loca
         assert raised.value.field.startswith("job.cron")
         await client.create_many([JobSpec("mail")] * 300)
     assert len(cluster.jobs("mail")) == 301
+
+
+@pytest.mark.parametrize(
+    ("named", "sent_to", "served"),
+    [
+        ("default", "default", {"default"}),
+        ("staging", "staging", {"staging"}),
+        ("*", "default", {"default", "staging", "production"}),
+    ],
+)
+def test_a_worker_runs_only_the_jobs_of_its_namespace(
+    cluster: LocalCluster, named: str, sent_to: str, served: set[str]
+) -> None:
+    app, ran = Worker(namespace=named), set()
+    mail = app.task(name="mail")(lambda: ran.add(current_context().namespace))
+    cluster.add_worker(app)
+    for namespace in ("default", "staging", "production"):
+        cluster.client.create("mail", namespace=namespace)
+    cluster.run_until_idle()
+    assert (ran, cluster.client.get(mail.send().job_id).namespace) == (served, sent_to)
 
 
 def test_a_client_that_outlives_a_test_finds_the_next_cluster_empty() -> None:

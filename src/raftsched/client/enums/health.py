@@ -22,7 +22,7 @@ class HealthProblemKind(StrEnum):
     * NODE: A member is not connected, or not SERVING.
     * ALARM: An alarm of the cluster, such as a full disk.
     * CHANNEL: The latest attempt to deliver a message to an alert channel failed.
-    * NO_WORKER: Executions are waiting in a queue that is not paused, but that no worker serves.
+    * NO_WORKER: Executions are waiting in a queue that is not paused, but that no worker serves for their namespace.
     * NO_HANDLER: Executions wait for a handler that no worker of their queue has.
     * WORKER_EJECTED: A worker is proven broken: it keeps failing while other workers succeed. It gets only probes.
     * WORKER_PROBED: A worker gets only probes, since its last attempts failed. The jobs may be at fault.

@@ -152,6 +152,8 @@ def test_a_limit_without_handler_processes_is_warned_of(queue: Queue, caplog: py
 
 def test_a_task_that_is_defined_late_gets_its_queue_and_its_schedule(queue: Queue) -> None:
     worker, ran = Worker([queue.node], namespace=queue.name), threading.Event()
+    # `running` sends a job in the default namespace.
+    worker.namespace = "*"
     with running(worker, queue):
         worker.task(name="late", queue=f"{queue.name}-late", every=1, max_runs=1)(ran.set)
         assert ran.wait(DEADLINE_S)
