@@ -288,6 +288,8 @@ const (
 	HealthProblemKind_HEALTH_PROBLEM_KIND_STANDARD_ERROR HealthProblemKind = 33
 	// A worker reports a fault of its own configuration, such as a bad line in an environment file.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_WORKER_WARNING HealthProblemKind = 34
+	// An attempt lasts unusually long, and its job skips tick after tick because of it.
+	HealthProblemKind_HEALTH_PROBLEM_KIND_HUNG_RUN HealthProblemKind = 35
 	// Jobs are being retried, have a dead letter and no success since, or keep having their runs replaced.
 	HealthProblemKind_HEALTH_PROBLEM_KIND_FAILING HealthProblemKind = 6
 	// Executions have failed permanently.
@@ -321,6 +323,7 @@ var (
 		32: "HEALTH_PROBLEM_KIND_LINK",
 		33: "HEALTH_PROBLEM_KIND_STANDARD_ERROR",
 		34: "HEALTH_PROBLEM_KIND_WORKER_WARNING",
+		35: "HEALTH_PROBLEM_KIND_HUNG_RUN",
 		6:  "HEALTH_PROBLEM_KIND_FAILING",
 		7:  "HEALTH_PROBLEM_KIND_DEAD_LETTERS",
 		8:  "HEALTH_PROBLEM_KIND_ALERT",
@@ -344,6 +347,7 @@ var (
 		"HEALTH_PROBLEM_KIND_LINK":                  32,
 		"HEALTH_PROBLEM_KIND_STANDARD_ERROR":        33,
 		"HEALTH_PROBLEM_KIND_WORKER_WARNING":        34,
+		"HEALTH_PROBLEM_KIND_HUNG_RUN":              35,
 		"HEALTH_PROBLEM_KIND_FAILING":               6,
 		"HEALTH_PROBLEM_KIND_DEAD_LETTERS":          7,
 		"HEALTH_PROBLEM_KIND_ALERT":                 8,
@@ -3187,7 +3191,7 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\x13VERDICT_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fVERDICT_HEALTHY\x10\x01\x12\x15\n" +
 	"\x11VERDICT_UNHEALTHY\x10\x02\x12\x13\n" +
-	"\x0fVERDICT_UNKNOWN\x10\x03*\x99\x06\n" +
+	"\x0fVERDICT_UNKNOWN\x10\x03*\xbb\x06\n" +
 	"\x11HealthProblemKind\x12#\n" +
 	"\x1fHEALTH_PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18HEALTH_PROBLEM_KIND_NODE\x10\x01\x12\x1d\n" +
@@ -3202,7 +3206,8 @@ const file_raftsched_v1_cluster_proto_rawDesc = "" +
 	"\"HEALTH_PROBLEM_KIND_WORKER_STALLED\x10\x1f\x12\x1c\n" +
 	"\x18HEALTH_PROBLEM_KIND_LINK\x10 \x12&\n" +
 	"\"HEALTH_PROBLEM_KIND_STANDARD_ERROR\x10!\x12&\n" +
-	"\"HEALTH_PROBLEM_KIND_WORKER_WARNING\x10\"\x12\x1f\n" +
+	"\"HEALTH_PROBLEM_KIND_WORKER_WARNING\x10\"\x12 \n" +
+	"\x1cHEALTH_PROBLEM_KIND_HUNG_RUN\x10#\x12\x1f\n" +
 	"\x1bHEALTH_PROBLEM_KIND_FAILING\x10\x06\x12$\n" +
 	" HEALTH_PROBLEM_KIND_DEAD_LETTERS\x10\a\x12\x1d\n" +
 	"\x19HEALTH_PROBLEM_KIND_ALERT\x10\b\x12'\n" +

@@ -58,6 +58,7 @@ class HealthProblemKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     HEALTH_PROBLEM_KIND_LINK: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_STANDARD_ERROR: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_WORKER_WARNING: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_HUNG_RUN: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_FAILING: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_DEAD_LETTERS: _ClassVar[HealthProblemKind]
     HEALTH_PROBLEM_KIND_ALERT: _ClassVar[HealthProblemKind]
@@ -137,6 +138,7 @@ HEALTH_PROBLEM_KIND_WORKER_STALLED: HealthProblemKind
 HEALTH_PROBLEM_KIND_LINK: HealthProblemKind
 HEALTH_PROBLEM_KIND_STANDARD_ERROR: HealthProblemKind
 HEALTH_PROBLEM_KIND_WORKER_WARNING: HealthProblemKind
+HEALTH_PROBLEM_KIND_HUNG_RUN: HealthProblemKind
 HEALTH_PROBLEM_KIND_FAILING: HealthProblemKind
 HEALTH_PROBLEM_KIND_DEAD_LETTERS: HealthProblemKind
 HEALTH_PROBLEM_KIND_ALERT: HealthProblemKind

@@ -80,6 +80,7 @@ COMMENTS = {
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_LINK': 'The network link between two voters is down or loses packets, though both are running.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_STANDARD_ERROR': "A shell job's command has succeeded, but has written to standard error.",
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_WORKER_WARNING': 'A worker reports a fault of its own configuration, such as a bad line in an environment file.',
+    'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_HUNG_RUN': 'An attempt lasts unusually long, and its job skips tick after tick because of it.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_FAILING': 'Jobs are being retried, have a dead letter and no success since, or keep having their runs replaced.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_DEAD_LETTERS': 'Executions have failed permanently.',
     'raftsched.v1.HealthProblemKind.HEALTH_PROBLEM_KIND_ALERT': 'A rule has open alerts.',

@@ -32,6 +32,7 @@ class HealthProblemKind(StrEnum):
     * LINK: The network link between two voters is down or loses packets, though both are running.
     * STANDARD_ERROR: A shell job's command has succeeded, but has written to standard error.
     * WORKER_WARNING: A worker reports a fault of its own configuration, such as a bad line in an environment file.
+    * HUNG_RUN: An attempt lasts unusually long, and its job skips tick after tick because of it.
     * FAILING: Jobs are being retried, have a dead letter and no success since, or keep having their runs replaced.
     * DEAD_LETTERS: Executions have failed permanently.
     * ALERT: A rule has open alerts.
@@ -57,6 +58,7 @@ class HealthProblemKind(StrEnum):
     LINK = "LINK"
     STANDARD_ERROR = "STANDARD_ERROR"
     WORKER_WARNING = "WORKER_WARNING"
+    HUNG_RUN = "HUNG_RUN"
     FAILING = "FAILING"
     DEAD_LETTERS = "DEAD_LETTERS"
     ALERT = "ALERT"
