@@ -26,6 +26,7 @@ func (r Reason) Error() string { return string(r) }
 const (
 	ErrInvalidField        Reason = "INVALID_FIELD"
 	ErrNameTaken           Reason = "NAME_TAKEN"
+	ErrJobKeyTaken         Reason = "JOB_KEY_TAKEN"
 	ErrJobNotFound         Reason = "JOB_NOT_FOUND"
 	ErrJobRunning          Reason = "JOB_RUNNING"
 	ErrJobFinished         Reason = "JOB_FINISHED"

@@ -90,6 +90,18 @@ class JobKeys(Trees):
         job = execution.job
         return not job.spec.key or (execution.time_ms <= self.now_ms and not self.is_behind(job))
 
+    def mixes_tenants(self, specs: Sequence[JobSpec]) -> bool:
+        """Whether a call with these sends must be refused."""
+        tenants: dict[object, set[str]] = {}
+        for spec in (spec for spec in specs if spec.key):
+            jobs = [job for job in self.places(spec) if job and not self._is_too_late(job)]
+            jobs += [job.ancestors[-1].job for job in self._orphans(spec) if self._is_replaced(job, spec)]
+            tenants.setdefault(key_of(spec), set()).update(one.tenant for one in (spec, *(job.spec for job in jobs)))
+        return any(len(of_key) > 1 for of_key in tenants.values())
+
+    def _is_replaced(self, orphan: Job, spec: JobSpec) -> bool:
+        return spec.if_running == "replace" and not orphan.ancestors[-1].family.is_cancelled
+
     def merge(self, spec: JobSpec) -> Job | None:
         """Applies a send to the jobs of its key. Returns the job that absorbs it, or None if it needs a new job."""
         begun, waiting = self.places(spec)
@@ -126,11 +138,11 @@ class JobKeys(Trees):
         return jobs + self._cancel_orphans(spec)
 
     def has_places_for(self, dead_letters: Sequence[Execution]) -> bool:
-        """Whether each of these replays would find its key's waiting place free, or an older job's replay in it."""
+        """Whether each of these replays would find its key's waiting place free, or its tenant's older replay in it."""
         taken = {}
         for job in (one.job for one in dead_letters if one.job.spec.key):
             waiting = taken.get(key_of(job.spec)) or self.places(job.spec)[1]
-            if waiting and waiting.id > job.id:
+            if waiting and (waiting.id > job.id or waiting.spec.tenant != job.spec.tenant):
                 return False
             taken[key_of(job.spec)] = job
         return True

@@ -15,6 +15,7 @@ from tests.reference.world import Request, RuleBroken, Step, World, attempt, exp
 RULE = 14
 # For each send: the id of the job that does its work, and whether the send was merged.
 Outcomes = list[tuple[int, bool]]
+_REFUSED = (0, False)
 
 
 def send(world: World, step: Step) -> None:
@@ -30,8 +31,18 @@ def send(world: World, step: Step) -> None:
         specs += rng.choices((similar, _draw(world, step), plain), (3, 3, 1))
     step.text, step.rule = f"{way.__name__[1:]} {'; '.join(map(describe, specs))}", RULE
     call = partial(way, world, specs, f"send-{len(world.requests)}")
+    if way is not _bulk and model.mixes_tenants(specs):
+        expect(attempt(call), False, RULE)
+        return
     outcomes = _request(world, step, call)
+    if _REFUSED in outcomes:
+        # A repeat may succeed.
+        world.requests.pop()
     for spec, (number, is_merged) in zip(specs, outcomes, strict=True):
+        if way is _bulk and model.mixes_tenants([spec]) != (not number):
+            raise RuleBroken(RULE, f"a send returns {number, is_merged}, which does not fit the tenant of its key")
+        if not number:
+            continue
         job = model.merge(spec)
         if (model.jobs.get(number), is_merged) != (job, job is not None):
             raise RuleBroken(RULE, f"a send returns {number, is_merged}, not {job or 'a new job'}")

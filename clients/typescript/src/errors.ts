@@ -10,6 +10,7 @@ import { mask } from "./masking.js";
 export type Reason =
   | "INVALID_FIELD"
   | "NAME_TAKEN"
+  | "JOB_KEY_TAKEN"
   | "JOB_NOT_FOUND"
   | "JOB_RUNNING"
   | "JOB_FINISHED"

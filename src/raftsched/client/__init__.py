@@ -35,11 +35,11 @@ _EXPORTS = {
         "BackfillNotFound BulkActionNotFound CalendarInUse CalendarNotFound CannotCallHere ChannelInUse "
         "ChannelNotFound ChildFailed ClientClosed DeadlineExceeded DependencyCycle DisksNearlyFull EtagMismatch "
         "ExecutionFinished ExecutionNotFound FeedPositionLost FieldViolation ForkedWhileOpen GrantNotFound "
-        "HandlersStuck IdempotencyConflict InvalidField JobFailed JobFinished JobNotFound JobRunning JobStateForbids "
-        "JournalMismatch KeyNotOwned LeaseOver NameTaken NodeDiverged NodeDraining NodeNotReady NodeTooOld NoQuorum "
-        "NoResult NoRetryWaiting NotAMember NotDeadLetter NotImplementedField OtherEventLoop OutcomeUnknown "
-        "OverlapRefused Overloaded OwnedByOther PermissionDenied QueueNotFound RaftschedError ResultRemoved "
-        "SignalConflict Unauthenticated Unavailable UnknownName UnknownNode WaitTimeout WorkflowNotFound"
+        "HandlersStuck IdempotencyConflict InvalidField JobFailed JobFinished JobKeyTaken JobNotFound JobRunning "
+        "JobStateForbids JournalMismatch KeyNotOwned LeaseOver NameTaken NodeDiverged NodeDraining NodeNotReady "
+        "NodeTooOld NoQuorum NoResult NoRetryWaiting NotAMember NotDeadLetter NotImplementedField OtherEventLoop "
+        "OutcomeUnknown OverlapRefused Overloaded OwnedByOther PermissionDenied QueueNotFound RaftschedError "
+        "ResultRemoved SignalConflict Unauthenticated Unavailable UnknownName UnknownNode WaitTimeout WorkflowNotFound"
     ),
     "messages.failure_reports": "PlainFailure",
     "messages.filters": "DeadLetterFilter ExecutionFilter JobFilter",
@@ -126,6 +126,7 @@ if TYPE_CHECKING:
         InvalidField,
         JobFailed,
         JobFinished,
+        JobKeyTaken,
         JobNotFound,
         JobRunning,
         JobStateForbids,
@@ -421,6 +422,7 @@ __all__ = [
     "JobFailed",
     "JobFilter",
     "JobFinished",
+    "JobKeyTaken",
     "JobNotFound",
     "JobOrder",
     "JobRunning",

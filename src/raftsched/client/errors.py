@@ -170,6 +170,12 @@ class NameTaken(RaftschedError):
     default_reason = "NAME_TAKEN"
 
 
+class JobKeyTaken(RaftschedError):
+    """An unfinished job of another tenant has that job key; put the tenant into the key."""
+
+    default_reason = "JOB_KEY_TAKEN"
+
+
 class IdempotencyConflict(RaftschedError):
     """That request_id was used before for a different request."""
 
@@ -370,6 +376,7 @@ _BY_REASON: dict[str, type[RaftschedError]] = {
     "QUEUE_NOT_FOUND": QueueNotFound,
     "UNKNOWN_NAME": UnknownName,
     "NAME_TAKEN": NameTaken,
+    "JOB_KEY_TAKEN": JobKeyTaken,
     "IDEMPOTENCY_CONFLICT": IdempotencyConflict,
     "SIGNAL_CONFLICT": SignalConflict,
     "JOB_RUNNING": JobRunning,

@@ -135,6 +135,13 @@ class NameTaken(RaftschedError):
     reason = "NAME_TAKEN"
 
 
+class JobKeyTaken(RaftschedError):
+    """An unfinished job of another tenant has that job key; put the tenant into the key."""
+
+    code = Code.ALREADY_EXISTS
+    reason = "JOB_KEY_TAKEN"
+
+
 class IdempotencyConflict(RaftschedError):
     """That request_id was used before for a different request."""
 

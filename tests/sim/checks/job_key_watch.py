@@ -1,7 +1,7 @@
 """Checks job keys: a key never has two jobs that have begun, and the arguments of its last send run.
 
 A job begins only when the cancelled handlers and the descendants of its key's other jobs have ended, and a bulk replay
-skips outdated dead letters.
+skips outdated dead letters. No job absorbs the sends of two tenants.
 
 A job's key is found through its payload, which names the send. The cluster's own rows of keys are not used.
 """
@@ -10,6 +10,7 @@ import math
 from collections import defaultdict
 from dataclasses import dataclass
 
+from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.store import rows
@@ -64,9 +65,17 @@ class JobKeyWatch:
         # For each job that was leased, the root of its tree; and the key of each root.
         self._roots: dict[int, int] = {}
         self._keys: dict[int, Key] = {}
+        # Whether the cluster has reached the level for that, and the tenant of each job that a send has got since.
+        self.separates_tenants = False
+        self._tenants: dict[int, str] = {}
+
+    def check_tenant(self, job: int, tenant: str) -> None:
+        if self._tenants.setdefault(job, tenant) != tenant:
+            raise Violation(f"job {job} has absorbed the sends of two tenants")
 
     def execution_changed(self, context: ApplyContext, execution: int, execution_row: bytes) -> None:
         row = rows.ExecutionRow.unpack(execution_row)
+        self.separates_tenants = context.level >= levels.KEYS_OF_TENANTS
         if row.status in OVER:
             self._begun.discard(execution)
             if row.replayed_as not in (0, rows.DISCARDED) and execution not in self.replayed and row.job in self._keys:

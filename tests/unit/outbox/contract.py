@@ -350,6 +350,13 @@ class RelayContract:
             assert self.relay().hand_over() == 1
         assert [(job.payload, job.run_at, job.sends) for job in self.cluster.jobs()] == [(b"b", newer.run_at, 2)]
 
+    def test_a_row_whose_key_another_tenant_has_is_set_aside_and_blocks_no_others(self):
+        self.write(*(JobSpec("mail", key="k", payload=text, tenant=text[0], delay=60) for text in ("a1", "b1", "a2")))
+        with self.assertLogs("raftsched", "ERROR"):
+            assert self.relay().hand_over() == 2
+        assert self.payloads() == [b"a2"]
+        assert ["JobKeyTaken" in row.error for row in self.relay().set_aside()] == [True]
+
     def test_a_denied_row_blocks_the_later_rows_of_its_key(self):
         self.write_edits("a", queue="letters")
         relay = self.relay_for_queue("default")

@@ -34,6 +34,7 @@ _EXIT_CODES: tuple[tuple[type[errors.RaftschedError], int], ...] = (
     (errors.ExecutionNotFound, NOT_FOUND),
     (errors.UnknownName, NOT_FOUND),
     (errors.NameTaken, CONFLICT),
+    (errors.JobKeyTaken, CONFLICT),
     (errors.IdempotencyConflict, CONFLICT),
     (errors.JobRunning, CONFLICT),
     (errors.JobFinished, CONFLICT),

@@ -56,7 +56,7 @@ def apply_create_jobs(
 ) -> JobsCreated | KeyConflict:
     """Creates the jobs, unless the idempotency key has been used before. A job with a job key may be merged instead.
 
-    Raises InvalidField, NameTaken or PermissionDenied.
+    Raises InvalidField, NameTaken, JobKeyTaken or PermissionDenied.
 
     Only the Ensure command, which implements `raftsched apply`, passes the last two arguments. `replaced` has the ids
     of the jobs whose names the new jobs may take. `removed` has the final state, by job id, of upstreams that retention
@@ -111,7 +111,7 @@ def check_create(
     sends = checked_sends(command, jobs, profiles)
     if sends and removed is not None:
         raise InvalidField("cannot be part of an apply", field="job_keys")
-    decision = Decision(context, jobs, profiles, sends) if sends else None
+    decision = Decision(context, jobs, profiles, command.profiles, sends) if sends else None
     return CheckedJobs(command, replace(jobs, traces=traces) if any(traces) else jobs, profiles, names, plan, decision)
 
 

@@ -56,7 +56,7 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
     if new:
         made = jobs.some([*new.values()])
         if sends:
-            decision = Decision(context, made, profiles, [sends[number] for number in new.values()])
+            decision = Decision(context, made, profiles, create.profiles, [sends[at] for at in new.values()])
             job_ids, merged = write_sends(context, create, made, decision, []).job_ids, decision.merged
             end_jobs(context, decision)
         else:

@@ -13,7 +13,7 @@ from operator import attrgetter, itemgetter
 from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.errors import FATAL, InvalidField, RaftschedError
+from raftsched.model.errors import FATAL, InvalidField, JobKeyTaken, RaftschedError
 from raftsched.state.commands.create import CheckedJobs, check_create, write_create
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import CreatedEach, JobsCreated, KeyConflict, Rejected
@@ -132,6 +132,11 @@ class _Creation:
             self.results[new[0].position] = checked
             if new[0].asked.id_tags:
                 answers.record_taken_name(self._context, new[0].key, new[0].fingerprint, checked.error)
+        elif isinstance(checked.error, JobKeyTaken):
+            # The requests may conflict with each other, so checking each alone would not find the one to refuse.
+            half = len(new) // 2
+            self.create(new[:half])
+            self.create(new[half:])
         else:
             failing = [one for one in new if _may_conflict(one) and isinstance(self._check([one]), Rejected)]
             alone = {one.position: one for one in failing or new}

@@ -7,6 +7,7 @@ the execution stays in the state DEAD_LETTER, but leaves the index of dead lette
 from collections.abc import Iterable
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import ExecutionNotFound, IllegalTransition, InvalidField, NotDeadLetter
 from raftsched.model.limits import REPLAY_MAX_EXECUTIONS, SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.transitions import ExecutionState
@@ -18,6 +19,7 @@ from raftsched.state.rules.children import cancelling, replaying
 from raftsched.state.rules.dependencies import kept_instances
 from raftsched.state.rules.executions import current_handler, notes
 from raftsched.state.rules.job_keys import holders, places
+from raftsched.state.rules.job_keys.decision import tenant_of
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.occurrences import deferral, overlap
 from raftsched.state.rules.retention import kept_children
@@ -184,7 +186,7 @@ def _outdated_replays(context: ApplyContext, asked: list[bytes], found: dict[byt
             continue
         if waiting := taken.get(digest) or places.waiting_job(context, digest):
             # The jobs of a key first run in order of id, so an older job that waits is a replay.
-            if waiting > packed_job:
+            if waiting > packed_job or _are_of_different_tenants(context, [waiting, packed_job]):
                 raise IllegalTransition(
                     f"job {keys.unpack_id(waiting)} has the same job key and is next to run; "
                     "cancel it, or discard this dead letter",
@@ -194,6 +196,12 @@ def _outdated_replays(context: ApplyContext, asked: list[bytes], found: dict[byt
             outdated.append(waiting)
         taken[digest] = packed_job
     return outdated
+
+
+def _are_of_different_tenants(context: ApplyContext, packed_jobs: list[bytes]) -> bool:
+    if context.level < levels.KEYS_OF_TENANTS:
+        return False
+    return len({tenant_of(context, job_row) for job_row in job_table.get_all(context.writer, packed_jobs)}) > 1
 
 
 def _in_running_order(

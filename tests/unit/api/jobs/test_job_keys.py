@@ -8,6 +8,7 @@ from google.rpc.code_pb2 import Code
 
 from raftsched.api.children.commands import ParentSettings, page_of
 from raftsched.client import AccessMode, Client, IdempotencyConflict, JobSpec, PermissionDenied, RaftschedError, Role
+from raftsched.client.errors import JobKeyTaken
 from raftsched.client.messages import batches
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
@@ -40,6 +41,32 @@ async def test_sends_are_decided_in_order_and_by_their_own_settings(api: Api, sd
     api.core.fire()
     last = await sdk.create("h", key="k", if_waiting="keep")
     assert (last.key, last.sends, last.merged, last.payload, last.state) == ("k", 7, True, b"1", "ACTIVE")
+
+
+async def test_only_the_sends_that_meet_another_tenants_job_are_refused(api: Api, sdk: Client) -> None:
+    taken = "ALREADY_EXISTS"
+    jobs = [job("k", tenant="a"), job("k", tenant="b"), job("l", tenant="b"), job("k"), job("k", tenant="a")]
+    assert await bulk(api, *jobs) == [(1, False), taken, (2, False), taken, (1, True)]
+    with pytest.raises(JobKeyTaken, match=r"jobs\[1\]\.key"):
+        await sdk.create_many(JobSpec(handler="h", key="m", tenant=tenant) for tenant in "ab")
+    api.core.fire()
+    leased = api.core.lease(api.core.open_session())
+    for if_running in ("queue", "skip", "replace"):
+        with pytest.raises(JobKeyTaken):
+            await sdk.create("h", key="k", tenant="b", if_running=if_running)
+    api.core.fail(leased)
+    assert await bulk(api, job("k", tenant="b")) == [(3, False)]
+
+
+async def test_a_replay_does_not_cancel_another_tenants_replay(api: Api, sdk: Client) -> None:
+    session = api.core.open_session()
+    for tenant in "ab":
+        await sdk.create("h", key="k", tenant=tenant)
+        api.core.fire()
+        api.core.fail(api.core.lease(session))
+    await sdk.replay([1])
+    with pytest.raises(RaftschedError, match="job 1 has the same job key"):
+        await sdk.replay([2])
 
 
 async def test_the_fast_path_for_unused_keys_writes_the_same(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

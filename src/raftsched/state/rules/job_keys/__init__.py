@@ -8,6 +8,7 @@ Each send is decided by its own settings, in the command's order (decision.py). 
 
     the key has a job that       and the send has       outcome
     is past its start deadline                          that job is skipped; continue
+    is another tenant's                                 refused
     has begun                    if_running=replace     that job is cancelled; continue
     waits as a replay            if_waiting=replace     that job is cancelled; continue
     waits                        if_waiting=replace     merged; the job gets the send's values (replacing.py)
@@ -16,14 +17,14 @@ Each send is decided by its own settings, in the command's order (decision.py). 
     otherwise                                           a new job
 
 A replay cannot take new values, because it inherits the children and the progress that the old ones produced.
-While it waits, the replay of a newer job also cancels it (commands/dead_letters.py).
+While it waits, the replay of a newer job of its tenant also cancels it (commands/dead_letters.py).
 
 A replay that *continues* a journal or progress counts as begun for a send with if_waiting=keep, since
 it may never read again what the sender has changed. If that needs a third place, the send cancels the replay.
 
 A job that has ended stays ahead of the waiting job while its handler is stopping, or a descendant is
-unfinished (holders.py). It has no place and absorbs no send, and if_running=replace cancels those descendants.
-outdating.py records the dead letters that a bulk replay must skip.
+unfinished (holders.py). It has no place and absorbs no send, and if_running=replace cancels those descendants, or is
+refused if they are another tenant's. outdating.py records the dead letters that a bulk replay must skip.
 
 Invariants:
 

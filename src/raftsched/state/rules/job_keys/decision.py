@@ -4,7 +4,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
-from raftsched.model.errors import PermissionDenied
+from raftsched.model import levels
+from raftsched.model.errors import JobKeyTaken, PermissionDenied
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.creation.checks import Profiles
 from raftsched.state.rules.creation.columns import JobColumns
@@ -13,7 +14,7 @@ from raftsched.state.rules.occurrences import start_deadline
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import journals
 from raftsched.store.executions.families import Family
-from raftsched.store.jobs import job_table, key_rows
+from raftsched.store.jobs import job_table, key_rows, profile_rows
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.v1.job_pb2 import IF_RUNNING_REPLACE, IF_RUNNING_SKIP
 
@@ -80,6 +81,14 @@ def families_to_cancel(
     return found
 
 
+def tenant_of(context: ApplyContext, job_row: bytes) -> bytes:
+    return _tenant_in(context.catalog.profile(job_row[rows.JOB_PROFILE]).serialized)
+
+
+def _tenant_in(serialized_profile: bytes) -> bytes:
+    return profile_rows.split(serialized_profile)[1]
+
+
 def occupants_of(context: ApplyContext, digests: Iterable[bytes]) -> dict[bytes, list[Occupant]]:
     """Returns the jobs of those keys that have any, in running order."""
     writer = context.writer
@@ -137,9 +146,19 @@ def require_downstream_queues(context: ApplyContext, replaced: dict[tuple[frozen
 
 
 class Decision:
-    """The combined outcome of a command's sends. Raises PermissionDenied."""
+    """The combined outcome of a command's sends. Raises PermissionDenied or JobKeyTaken.
 
-    def __init__(self, context: ApplyContext, jobs: JobColumns, profiles: Profiles, sends: Sequence[Send]) -> None:
+    `serialized` has the command's profiles with their tenants, which `profiles` lack.
+    """
+
+    def __init__(
+        self,
+        context: ApplyContext,
+        jobs: JobColumns,
+        profiles: Profiles,
+        serialized: Sequence[bytes],
+        sends: Sequence[Send],
+    ) -> None:
         digests = sorted({digest for digest, _, _ in sends} - {b""})
         # The jobs that each key has afterwards. No list is empty.
         self.places = occupants_of(context, digests)
@@ -158,6 +177,10 @@ class Decision:
             if digest and policy.if_running == IF_RUNNING_REPLACE and digest not in self.replaced_families:
                 occupants = self.places.get(digest, [])
                 self.replaced_families[digest] = families_to_cancel(context, digest, occupants, policy.queues)
+        if context.level >= levels.KEYS_OF_TENANTS and (
+            self.places or self.replaced_families or len(digests) < len(sends)
+        ):
+            self._check_tenants(context, [*map(_tenant_in, serialized)], jobs.profiles, sends)
         # All sends, if each has a different key that no job has. Each then makes a job, without an Occupant.
         self.uncontested = sends if not self.places and len(digests) == len(sends) >= UNCONTESTED_FROM else ()
         if self.uncontested:
@@ -188,6 +211,23 @@ class Decision:
             one.sends += 1
             self.job_ids.append(one.job)
         require_downstream_queues(context, restricted)
+
+    def _check_tenants(
+        self, context: ApplyContext, tenants: Sequence[bytes], profiles: Iterable[int], sends: Sequence[Send]
+    ) -> None:
+        """Refuses sends that would meet another tenant's job, or cancel its descendants. `tenants` is by profile."""
+        owners = {
+            digest: {tenant_of(context, one.job_row) for one in occupants if not one.is_past_deadline}
+            for digest, occupants in self.places.items()
+        }
+        for digest, holding in self.replaced_families.items():
+            found = job_table.get_many(context.writer, sorted({keys.pack_id(family.job) for family in holding}))
+            owners.setdefault(digest, set()).update(tenant_of(context, job_row) for _, job_row in found)
+        for number, (profile, (digest, _, _)) in enumerate(zip(profiles, sends, strict=True)):
+            if digest:
+                (of_key := owners.setdefault(digest, set())).add(tenants[profile])
+                if len(of_key) > 1:
+                    raise JobKeyTaken(field=f"jobs[{number}].key")
 
     def _absorber(self, occupants: list[Occupant], policy: Policy) -> Occupant | None:
         """Removes the jobs that a send ends from `occupants`, and returns the job into which it is merged, if any."""

@@ -334,7 +334,7 @@ def test_nothing_remains_of_keys(node: Node, deletes: bool) -> None:
     node.do(by_key(request_id="r"))
     dead_letter(node)
     for tenant in "abc":
-        begin(node, tenant=tenant, key=tenant)
+        begin(node, handler=tenant, tenant=tenant, key=tenant)
     assert not remains.check(node.machine, deletes=deletes)
 
 
@@ -412,7 +412,7 @@ def test_a_delay_that_was_sent_while_the_clock_was_ahead_is_moved_back(node: Nod
 
 def test_a_key_belongs_to_a_namespace_and_a_handler(node: Node) -> None:
     assert [send(node), send(node, namespace="b"), send(node, handler="b"), send(node, queue="b")] == [1, 2, 3, 1]
-    assert send(node, tenant="b") == 1
+    node.refused(errors.JobKeyTaken, send_command("k", tenant="b"))
 
 
 def test_a_caller_needs_the_queue_of_each_job_that_it_merges_into_or_cancels(node: Node) -> None:
