@@ -85,9 +85,18 @@ class Deployments(Model):
     def delete(self, job: Job) -> bool:
         if not super().delete(job):
             return False
+        self._erase(job)
         if not job.workflow:
             self._forget(job.id)
         return True
+
+    def _erase(self, job: Job) -> None:
+        """Deletes a stopped job, and its descendants by force."""
+        job.is_gone = job.is_deleted = True
+        for child in [child for one in job.executions for child in one.family.children]:
+            if not (child.is_gone or child.parent.is_removed):
+                self.stop(child)
+                self._erase(child)
 
     def _forget(self, number: int) -> None:
         for key, ids in self.ids_by_name.items():
@@ -117,7 +126,8 @@ class Deployments(Model):
             return True
         for job in steps:
             self.stop(job)
-            job.is_gone = job.is_deleted = verb == "delete"
+            if verb == "delete":
+                self._erase(job)
         if verb == "delete":
             self._forget(workflow)
         return True

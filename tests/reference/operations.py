@@ -181,6 +181,9 @@ def change_jobs(world: World, step: Step) -> None:
             # It takes only unfinished jobs, and leaves descendants to the cancel of their ancestor.
             above = {one for job in keys for one in job.unfinished}
             keys = {job: job.id for job in keys if not job.is_finished and above.isdisjoint(job.ancestors)}
+        if verb == "delete":
+            above = {one for job in keys for one in job.executions if one.is_open}
+            keys = {job: job.id for job in keys if above.isdisjoint(job.ancestors)}
     step.targets = [*keys]
     before = [job.state for job in step.targets]
     step.rule = max(map(rules.rule_for_missing, step.targets), default=0)

@@ -10,7 +10,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from raftsched.model.errors import RaftschedError, UnknownName
+from raftsched.model.errors import JobKeyTaken, RaftschedError, UnknownName
 from raftsched.v1 import bulk_pb2, job_pb2, worker_pb2
 from tests.sim.actors.client import REPEATS_WITHIN_MS
 from tests.sim.actors.handlers import MOODY
@@ -26,7 +26,7 @@ _NEW_KEYS_EVERY_S = 4
 _SETTINGS: tuple[dict[str, Any], ...] = (
     *[{}] * 4,
     {"max_delay": timedelta(seconds=1.5)},
-    {"priority": 7, "tenant": "a"},
+    {"priority": 7},
     {"concurrency_key": "x", "concurrency_limit": 2},
     {"if_running": job_pb2.IF_RUNNING_REPLACE},
     {"if_waiting": job_pb2.IF_WAITING_KEEP},
@@ -71,7 +71,8 @@ class KeyClient(TreeClient):
 
     def _choices(self) -> tuple[Callable[[], Awaitable[None]], ...]:
         rare = self._cancel_key, self._put_limit, self._replay_all
-        return (*super()._choices(), *[self._create_root, self._repeat_request] * 2, *rare)
+        inherited = [one for one in super()._choices() if one != self._delete_root]
+        return (*inherited, *[self._create_root, self._repeat_request] * 2, *rare)
 
     async def _call(self, method: str, request: Any, **options: Any) -> Any:
         if method == "replay":
@@ -81,7 +82,9 @@ class KeyClient(TreeClient):
     async def _replay_all(self) -> None:
         """Replays the dead letters of the handler that often fails permanently, if any job has had it."""
         self._requests += 1
-        action = bulk_pb2.BulkAction(kind=bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS, executions={"handler": MOODY})
+        action = bulk_pb2.BulkAction(
+            kind=bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS, executions={"namespace": "*", "handler": MOODY}
+        )
         request = bulk_pb2.CreateBulkActionRequest(action=action, request_id=f"{self.number}-{self._requests}")
         try:
             await self._call("CreateBulkAction", request)
@@ -96,10 +99,17 @@ class KeyClient(TreeClient):
         for _ in range(rng.randint(1, 4)):
             call = Call(self._timeline.now_us)
             jobs = [self._draw_send(rng.choice(keys), call, at) for at in range(rng.choice((1, 1, 2, 4)))]
-            if len(jobs) == 1:
-                ids, merged = await self._request(call, "create", job_pb2.CreateJobRequest(job=jobs[0]))
-            else:
-                ids, merged = await self._request(call, "batch", job_pb2.BatchCreateJobsRequest(jobs=jobs))
+            separates_tenants = self._key_watch.separates_tenants
+            try:
+                if len(jobs) == 1:
+                    ids, merged = await self._request(call, "create", job_pb2.CreateJobRequest(job=jobs[0]))
+                else:
+                    ids, merged = await self._request(call, "batch", job_pb2.BatchCreateJobsRequest(jobs=jobs))
+            except JobKeyTaken:
+                self._ledger.count("calls that met another tenant")
+                continue
+            for number, job in zip(ids, jobs, strict=True) if separates_tenants else ():
+                self._key_watch.check_tenant(number, job.tenant)
             self._key_of |= {number: (job.handler, job.key) for number, job in zip(ids, jobs, strict=True)}
             self._roots += ids
             self._ledger.count("calls that merged" if any(merged) else "calls that only created")
@@ -111,7 +121,7 @@ class KeyClient(TreeClient):
     def _draw_send(self, key: Key, call: Call, position: int) -> job_pb2.Job:
         sends, settings = self._key_watch.sends, self._rng.choice(_SETTINGS)
         job = draw_job(key[0], Origin(position=len(sends)), self._rng)
-        job.MergeFrom(job_pb2.Job(key=key[1], **settings))
+        job.MergeFrom(job_pb2.Job(key=key[1], tenant="a" * (self._rng.random() < 0.05), **settings))
         sends[job.payload.decode()] = Send(key, call, position, must_run="if_waiting" not in settings)
         return job
 

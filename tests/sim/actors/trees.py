@@ -235,7 +235,7 @@ class TreeClient(SimClient):
         self._asked_to_replay: set[int] = set()
 
     def _choices(self) -> tuple[Callable[[], Awaitable[None]], ...]:
-        return (*[self._create_root, self._signal_root] * 2, self._cancel_root, self._replay_root)
+        return (*[self._create_root, self._signal_root] * 2, self._cancel_root, self._replay_root, self._delete_root)
 
     async def _run(self) -> None:
         choices = self._choices()
@@ -272,6 +272,13 @@ class TreeClient(SimClient):
         response = await self._call("cancel", job_pb2.CancelJobRequest(id=self._roots[-1]))
         self._watch.cancelled.setdefault(self._roots[-1], response.index)
         self._ledger.count("cancelled trees")
+
+    async def _delete_root(self) -> None:
+        if ended := [root for root in self._roots if root in self._watch.deletable]:
+            self._watch.deleted.setdefault(ended[0], False)
+            await self._call("delete", job_pb2.DeleteJobRequest(id=ended[0]))
+            self._watch.deleted[ended[0]] = True
+            self._ledger.count("deleted trees")
 
     async def _replay_root(self) -> None:
         found = await self._call("dead_letters", execution_pb2.ListDeadLettersRequest(read={"linearizable": True}))

@@ -1,4 +1,4 @@
-"""Checks trees of jobs: no child is made twice, no wake-up is lost, and a cancel stops all descendants.
+"""Checks trees of jobs: no child is made twice, no wake-up is lost, and a cancel or delete takes a whole tree.
 
 The trees are rebuilt from payloads and execution rows. The cluster's own records and counts of families are not used.
 """
@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from raftsched.model import sleeps
+from raftsched.model import levels, sleeps
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import TOKEN_POSITION_BITS, Machine
 from raftsched.store import keys, rows
@@ -53,6 +53,10 @@ class TreeWatch:
         # The jobs whose signal is confirmed, and the log index of each job's confirmed cancel.
         self.signalled: set[int] = set()
         self.cancelled: dict[int, int] = {}
+        # The roots whose whole trees are known and have ended for good, so that the checks can do without their rows.
+        self.deletable: set[int] = set()
+        # For each root that a client has tried to delete: whether that is confirmed.
+        self.deleted: dict[int, bool] = {}
         self._origins: dict[int, Origin] = {}
         self._children: defaultdict[int, list[int]] = defaultdict(list)
         self._checked_ms = 0
@@ -70,10 +74,20 @@ class TreeWatch:
         self._check(view)
         executions = self._ledger.archive.executions | view.executions()
         for token, execution in sorted(self._ledger.granted):
+            if self.deleted and execution not in executions:
+                continue
             for ancestor in self._ancestors(executions[execution].job):
                 if ancestor in self.cancelled and token >> TOKEN_POSITION_BITS > self.cancelled[ancestor]:
                     raise Violation(f"execution {execution} was leased after the cancel of its ancestor {ancestor}")
+        # Retention may have cut a tree apart before its deletion.
+        removed = {row.job for row in self._ledger.archive.executions.values()}
+        for job in view.jobs():
+            if self.deleted.get((line := [job, *self._ancestors(job)])[-1]) and removed.isdisjoint(line[1:]):
+                raise Violation(f"job {job} has outlasted the deletion of its tree {line[-1]}")
         return f"{len(self._origins)} jobs in trees"
+
+    def _has_ended(self, job: int, states: dict[int, int]) -> bool:
+        return states.get(job) in OVER and all(self._has_ended(child, states) for child in self._children[job])
 
     def _ancestors(self, job: int) -> Iterator[int]:
         while job := self._origins[job].parent:
@@ -90,6 +104,9 @@ class TreeWatch:
         jobs = archive.jobs | view.jobs()
         states = {job: ExecutionState.CANCELLED for job, row in jobs.items() if row.state == rows.JOB_CANCELLED}
         states |= {row.job: row.status for row in executions.values()}
+        if view.machine.level >= levels.DELETED_DESCENDANTS:
+            final = (root for root in self._children[0] if states.get(root) != ExecutionState.DEAD_LETTER)
+            self.deletable = {root for root in final if root not in archive.jobs and self._has_ended(root, states)}
         for number, row in executions.items():
             children = {child: states.get(child) for child in self._children[row.job]}
             if row.status == ExecutionState.SUCCEEDED and not OVER.issuperset(children.values()):

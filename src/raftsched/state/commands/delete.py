@@ -2,12 +2,15 @@
 
 The job's history may be long, so Tick, the leader's timer command, removes it later in bounded slices. Until then, the
 job has a DELETION row in the `deadlines` table, with the id of its newest execution that has yet to be removed.
+
+The children of a removed execution are deleted by a walk (commands/family_work.py), and so in turn are theirs.
 """
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import JobNotFound, JobStateForbids
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.cancel import apply_cancel_job
@@ -25,8 +28,9 @@ from raftsched.state.rules.retention import removal
 from raftsched.state.rules.stopping.cancellation import cancel_unstarted, cancel_when_leased, find_cancellable
 from raftsched.store import arrays, keys, rows
 from raftsched.store.cursors import first_keys
-from raftsched.store.executions import families
+from raftsched.store.executions import families, family_walks
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.store.executions.family_walks import Action, Walk
 from raftsched.store.executions.table import beyond_gap
 from raftsched.store.jobs import job_table
 from raftsched.store.records import tombstones
@@ -104,6 +108,15 @@ def remove_job(context: ApplyContext, packed_job: bytes, job_row: bytes, deferre
         cancel_when_leased(context, packed_job)
 
 
+def delete_children(context: ApplyContext, jobs: range) -> None:
+    """Deletes these children of a deleted job, even those that are running."""
+    cancelling.cancel_children(context, jobs)
+    context.flush()
+    with batch(context, jobs) as deferred:
+        for packed_job, job_row in job_table.get_many(context.writer, map(keys.pack_id, jobs)):
+            remove_job(context, packed_job, job_row, deferred)
+
+
 def remove_more(context: ApplyContext, deletion_key: bytes) -> None:
     """Removes the next part of a deleted job's history, given the key of its DELETION row."""
     _remove_some(context, deletion_key, SLICE_ROWS)
@@ -150,6 +163,10 @@ def _remove_some(context: ApplyContext, deletion_key: bytes, limit: int, deferre
 
 def _remove_executions(context: ApplyContext, gone: dict[bytes, bytes]) -> None:
     execution_keys = sorted(gone)
+    if context.level >= levels.DELETED_DESCENDANTS:
+        for execution, family in families.among_executions(context.writer, [*map(keys.unpack_id, execution_keys)]):
+            if family.execution == execution and family.children:
+                family_walks.begin(context.writer, context.index, Walk(Action.DELETE, family.id))
     removal.remove_executions(context, ExecutionBatch.of_rows(execution_keys, [gone[key] for key in execution_keys]))
 
 

@@ -3,8 +3,8 @@
 The work waits in stored queues (store/executions/families.py), each of which has its own budget. While any remains, the
 leader proposes the command Tick, so that an idle cluster has log entries to run it after.
 
-A *walk* cancels, replays or removes a family in slices. Walks take turns, so a small tree never waits for the end of a
-large one. Each slice function returns the position at which its walk continues, or None when the walk is done.
+A *walk* cancels, replays, deletes or removes a family in slices. Walks take turns, so a small tree never waits for the
+end of a large one. Each slice function returns the position at which its walk continues, or None when it is done.
 """
 
 from collections.abc import Callable
@@ -13,6 +13,7 @@ from itertools import islice
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.dead_letters import apply_replay_dead_letters
+from raftsched.state.commands.delete import delete_children
 from raftsched.state.commands.fire import fire_created
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.children import cancelling, orphans, spawning, waiting
@@ -106,7 +107,7 @@ def _visit_children(
     while number <= last:
         spawn = families.get_spawn(writer, walk.subject, number)
         writer.written_rows += 1
-        if at == spawn.total or (walk.action != Action.CANCEL and not spawn.failed):
+        if at == spawn.total or (walk.action not in (Action.CANCEL, Action.DELETE) and not spawn.failed):
             number, at = number + 1, 0
         elif budget.is_spent or at == spawn.created:
             return number, at
@@ -178,12 +179,16 @@ def _flag_superseded(context: ApplyContext, jobs: range) -> None:
             writer.put(context.tables.families, families.SUPERSEDED + key, b"")
 
 
+def _delete(context: ApplyContext, walk: Walk, position: Position, budget: Budget) -> Position | None:
+    return _visit_children(context, walk, position, budget, delete_children)
+
+
 def _remove(context: ApplyContext, walk: Walk, position: Position, budget: Budget) -> Position | None:
     """Deletes the family's rows, each before those that it refers to. Its remaining children become ordinary jobs."""
     writer, table, family = context.writer, context.tables.families, families.get(context.writer, walk.subject)
     # Wait for the family's other walks. If some children are not created yet, the family has been cancelled, and its
     # CANCEL walk lasts until they are.
-    if family.replaying or family_walks.exists(writer, Action.CANCEL, family.id):
+    if family.replaying or any(family_walks.exists(writer, one, family.id) for one in (Action.CANCEL, Action.DELETE)):
         return position
     if journal := journals.of_execution(writer, family.execution):
         if (following := _visit_children(context, walk, position, budget, _flag_superseded)) is not None:
@@ -213,6 +218,7 @@ _ADVANCE: dict[int, Callable[[ApplyContext, Walk, Position, Budget], Position | 
     Action.CANCEL_JOB: _cancel_job,
     Action.REPLAY: _replay,
     Action.REMOVE: _remove,
+    Action.DELETE: _delete,
 }
 _QUEUES: dict[bytes, _HandleItem] = {
     families.TO_WALK: _walk,

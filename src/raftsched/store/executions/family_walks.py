@@ -24,10 +24,15 @@ Position = tuple[int, int]
 
 
 class Action(IntEnum):
+    """The walks of one log entry run in this order. REMOVE comes last, because it waits for the others."""
+
+    # Deletes the children of a deleted job's execution.
+    DELETE = 0
     CANCEL = 1
     # Starts a CANCEL for each open family of a job.
     CANCEL_JOB = 2
     REPLAY = 3
+    # Removes the family's own rows, and leaves its children.
     REMOVE = 4
 
 

@@ -206,7 +206,9 @@ class _Ending(Node):
                 self.machine.commit()
                 return
         last = command_pb2.Command.FromString(command_pb2.Entry.FromString(self.entries[-1]).commands[0])
-        raise AssertionError(f"{last.WhichOneof('op')} is proposed for ever, with {_sizes(self) - _sizes_when_new()}")
+        raise AssertionError(
+            f"{last.WhichOneof('op')} is proposed for ever, with {_sizes(self) - _sizes_when_new(self.machine.level)}"
+        )
 
     def _submit(self, command: command_pb2.Command, _ops: int, on_result: Callable[[Result], None]) -> None:
         on_result(self.do(getattr(command, command.WhichOneof("op"))))

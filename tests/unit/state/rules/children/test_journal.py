@@ -349,7 +349,7 @@ def are_superseded(node: Node, dead_letters: list[int]) -> set[bool]:
     return {bool(get_execution(node.machine.view(), one).superseded_reason) for one in dead_letters}
 
 
-@pytest.mark.parametrize("removal", ["evict", "expire", "delete"])
+@pytest.mark.parametrize("removal", ["evict", "expire"])
 @pytest.mark.parametrize(("strict", "cancels"), [(True, False), (False, True), (False, False)])
 def test_a_handled_child_stays_superseded_without_its_parent(
     node: Node, monkeypatch: pytest.MonkeyPatch, removal: str, strict: bool, cancels: bool
@@ -367,10 +367,8 @@ def test_a_handled_child_stays_superseded_without_its_parent(
     node.advance(1_000)
     if removal == "expire":
         node.reclaim_all(age_ms=1_000)
-    elif removal == "evict":
-        node.do(command_pb2.Evict(limit=10, executions=10, value_bytes=1 << 20, min_age_ms=1))
     else:
-        node.do(command_pb2.DeleteJob(job=flow.job))
+        node.do(command_pb2.Evict(limit=10, executions=10, value_bytes=1 << 20, min_age_ms=1))
     assert get_execution(node.machine.view(), flow.id) is None
     for _ in range(10):
         node.tick()

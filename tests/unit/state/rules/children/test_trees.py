@@ -263,8 +263,42 @@ def test_ending_a_workflow_cancels_the_children_of_its_steps(
     node.do(command_pb2.ChangeWorkflow(workflow={"id": workflow}, action=action))
     assert not node.lease(step.session, 100, CHILDREN).executions
     finish_walks(node)
-    assert child.state == CANCELLED
+    if action == command_pb2.WORKFLOW_ACTION_DELETE:
+        assert node.machine.count_jobs() == 1
+    else:
+        assert child.state == CANCELLED
     assert remains.check(node.machine, deletes=False) == {}
+
+
+@pytest.mark.parametrize("ending", [die, lambda root: root.node.do(cancel_job(root))])
+def test_deleting_a_flow_deletes_its_descendants_in_slices(node: Node, ending: Callable[[Parent], None]) -> None:
+    root = Parent(node)
+    root.spawn(4)
+    child = next_child(root)
+    root.run_children(3)
+    child.spawn(3)
+    child.spawn(1, "unfired", due_ms=LATER_MS)
+    running = next_child(child)
+    die(child)
+    ending(root)
+    finish_walks(node)
+    bystander = Parent(node)
+    bystander.spawn(1, due_ms=LATER_MS)
+    node.want(JobChanged, command_pb2.DeleteJob(job=root.job))
+    assert node.machine.count_jobs() > 6
+    finish_walks(node)
+    assert node.machine.count_jobs() == 2
+    assert node.fail(running.token, [running.id], permanent=True)
+    assert remains.check(node.machine, deletes=False) == {}
+
+
+def test_a_bulk_delete_leaves_the_children_of_a_dead_letter_to_their_parent(node: Node) -> None:
+    root = Parent(node)
+    root.spawn(2)
+    root.run_children(2)
+    die(root)
+    action = bulk_pb2.BulkAction(kind=bulk_pb2.BULK_KIND_DELETE_JOBS, newest_id=3)
+    assert [*find_items(node.machine.view(), action, 0, limit=10, max_cost=10_000)[0]] == [root.job]
 
 
 def test_a_replay_keeps_successes_and_handled_timeouts_and_replays_dead_letters_at_every_depth(node: Node) -> None:
