@@ -93,7 +93,7 @@ def test_executions_take_a_handler_without_enter(visitor: Visitor, shop: Shop, n
     visitor.press("Cancel all that match")
     visitor.sees("Found 2 unfinished executions", within=visitor.dialog)
     visitor.confirm("Close")
-    shop.call("POST", "bulk-actions", kind="CANCEL_EXECUTIONS", executions={"queue": name})
+    shop.call("POST", "bulk-actions", kind="CANCEL_EXECUTIONS", executions={"namespace": "*", "queue": name})
 
 
 @on_a_desktop

@@ -81,7 +81,7 @@ def test_a_page_has_fifty_rows_despite_short_responses(visitor: Visitor, shop: S
     visitor.main.get_by_role("link", name="Next page").click()
     expect(visitor.row("")).to_have_text([re.compile(f"{name}-01"), re.compile(f"{name}-00")])
     visitor.page.unroute_all(behavior="ignoreErrors")
-    shop.call("POST", "bulk-actions", kind="DELETE_JOBS", jobs={"name_contains": name})
+    shop.call("POST", "bulk-actions", kind="DELETE_JOBS", jobs={"namespace": "*", "name_contains": name})
 
 
 def test_an_ejected_worker_is_shown_with_its_handlers(visitor: Visitor, shop: Shop) -> None:

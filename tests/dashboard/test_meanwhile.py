@@ -30,60 +30,28 @@ def test_discard_spares_later_dead_letters(visitor: Visitor, shop: Shop, name: s
     shop.call("POST", "dead-letter:discard", execution_ids=runs[1:])
 
 
-def test_cancel_asks_again_about_other_jobs(visitor: Visitor, shop: Shop, name: str) -> None:
-    jobs = [shop.job(f"{name}-{number}", run_at=from_now(days=9)) for number in range(3)]
-    shop.call("POST", f"jobs/{jobs[0]}:pause")
-    visitor.open(shop.url, f"jobs?q={name}&status=PAUSED")
-    visitor.press("Cancel")
-    visitor.sees("Found 1 job", within=visitor.dialog)
-    shop.call("POST", f"jobs/{jobs[0]}:resume")
-    for paused, job in enumerate(jobs[1:], 1):
-        shop.call("POST", f"jobs/{job}:pause")
-        visitor.press("Cancel them", visitor.dialog)
-        visitor.sees(f"Found {paused} job", "Nothing was changed", within=visitor.dialog)
-    assert [shop.get(f"jobs/{job}")["status"] for job in jobs] == ["SCHEDULED", "PAUSED", "PAUSED"]
-    visitor.fill("The matches differ", "2")
-    visitor.confirm("Cancel them")
-    finish_action(shop)
-    assert [shop.get(f"jobs/{job}")["status"] for job in jobs] == ["SCHEDULED", "CANCELLED", "CANCELLED"]
-
-
 @pytest.mark.parametrize(
-    ("verb", "change", "status", "undo"),
-    [("Resume", "pause", "PAUSED", "resume"), ("Pause", "resume", "SCHEDULED", "pause")],
+    ("verb", "change", "status", "undo", "after"),
+    [
+        ("Resume", "pause", "PAUSED", "resume", "SCHEDULED"),
+        ("Pause", "resume", "SCHEDULED", "pause", "PAUSED"),
+        ("Cancel", "pause", "PAUSED", "resume", "CANCELLED"),
+    ],
 )
-def test_an_action_that_can_be_undone_asks_again_too(
-    visitor: Visitor, shop: Shop, name: str, verb: str, change: str, status: str, undo: str
+def test_an_action_spares_a_job_that_begins_to_match(
+    visitor: Visitor, shop: Shop, name: str, verb: str, change: str, status: str, undo: str, after: str
 ) -> None:
-    name += f"-{undo}"
+    name += f"-{verb.lower()}"
     jobs = [shop.job(f"{name}-{number}", labels={"set": name}, run_at=from_now(days=9)) for number in range(2)]
-    shop.call("POST", f"jobs/{jobs[0]}:{change}")
-    shop.call("POST", f"jobs/{jobs[1]}:{undo}")
+    shop.call("POST", f"jobs/{jobs[0]}:{undo}")
+    shop.call("POST", f"jobs/{jobs[1]}:{change}")
     visitor.open(shop.url, f"jobs?status={status}&label=set%3D{name}")
     visitor.press(verb)
-    visitor.sees("Found 1 ", within=visitor.dialog)
-    shop.call("POST", f"jobs/{jobs[1]}:{change}")
-    visitor.press(f"{verb} them", visitor.dialog)
-    visitor.sees("Found 2 ", "Nothing was changed", within=visitor.dialog)
-    assert [shop.get(f"jobs/{job}")["status"] for job in jobs] == [status] * 2
+    visitor.sees("Found 1 ", "All namespaces", within=visitor.dialog)
+    shop.call("POST", f"jobs/{jobs[0]}:{change}")
     visitor.confirm(f"{verb} them")
     finish_action(shop)
-    assert status not in [shop.get(f"jobs/{job}")["status"] for job in jobs]
-
-
-def test_a_growing_set_can_be_confirmed(visitor: Visitor, shop: Shop, name: str) -> None:
-    jobs = [shop.job(f"{name}-{number}", labels={"set": name}, run_at=from_now(days=9)) for number in range(3)]
-    shop.call("POST", f"jobs/{jobs[0]}:pause")
-    visitor.open(shop.url, f"jobs?status=PAUSED&label=set%3D{name}")
-    visitor.press("Cancel")
-    visitor.sees("Found 1 job", within=visitor.dialog)
-    shop.call("POST", f"jobs/{jobs[1]}:pause")
-    visitor.press("Cancel them", visitor.dialog)
-    visitor.dialog.get_by_label("If more match").select_option("Cancel those too")
-    shop.call("POST", f"jobs/{jobs[2]}:pause")
-    visitor.confirm("Cancel them")
-    finish_action(shop)
-    assert {shop.get(f"jobs/{job}")["status"] for job in jobs} == {"CANCELLED"}
+    assert [shop.get(f"jobs/{job}")["status"] for job in jobs] == [status, after]
 
 
 def test_cancel_takes_an_execution_that_has_tried_again(visitor: Visitor, shop: Shop, name: str) -> None:

@@ -165,4 +165,4 @@ def test_the_overview_estimates_the_end_of_a_backlog(visitor: Visitor, shop: Sho
     shop.call("POST", "jobs:batch-create", jobs=[{"handler": "images.resize", "queue": "images", "delay": "0s"}] * 900)
     visitor.open(shop.url)
     visitor.sees(re.compile(r"Draining at [\d.]+/s, empty in about \d"), within=visitor.card("Backlog"))
-    shop.call("POST", "bulk-actions", kind="DELETE_JOBS", jobs={"queue": "images"})
+    shop.call("POST", "bulk-actions", kind="DELETE_JOBS", jobs={"namespace": "*", "queue": "images"})

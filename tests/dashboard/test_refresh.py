@@ -93,7 +93,7 @@ def test_the_result_of_a_bulk_cancel_appears_within_two_seconds(visitor: Visitor
     for number in range(5):
         shop.job(f"doomed-{number}", "doomed", run_at=from_now(days=9))
     open_with_stopped_clock(visitor, shop, "jobs?handler=doomed")
-    bulk = shop.call("POST", "bulk-actions", kind="CANCEL_JOBS", jobs={"handler": "doomed"})["id"]
+    bulk = shop.call("POST", "bulk-actions", kind="CANCEL_JOBS", jobs={"namespace": "*", "handler": "doomed"})["id"]
     until(lambda: shop.get(f"bulk-actions/{bulk}")["end_time"], "the bulk action has ended")
     let_pass(visitor, PROMISED_MS)
     assert visitor.row("Cancelled").count() == 5

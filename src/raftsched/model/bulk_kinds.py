@@ -14,6 +14,8 @@ ON_EXECUTIONS = (
     bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS,
 )
 ENDS_JOBS = (bulk_pb2.BULK_KIND_CANCEL_JOBS, bulk_pb2.BULK_KIND_DELETE_JOBS)
+# In a requested action's filter, this takes the place of a namespace.
+ALL_NAMESPACES = "*"
 
 
 def scan_length(action: bulk_pb2.BulkAction) -> int:

@@ -25,6 +25,8 @@ class BulkCalls(LifecycleCalls):
             elif action.kind not in ON_EXECUTIONS:
                 self._excuse_jobs(action)
             request = bulk_pb2.CreateBulkActionRequest(action=action, request_id=f"{self.number}-b{self._requests}")
+            if preview.counted and not preview.next_page_token and self._rng.random() < 0.7:
+                request.counted.append(preview.counted)
             created = await self._call("CreateBulkAction", request)
         except (UnknownName, JobNotFound):
             return
@@ -37,11 +39,11 @@ class BulkCalls(LifecycleCalls):
     def _drawn_action(self) -> bulk_pb2.BulkAction:
         action = bulk_pb2.BulkAction(kind=self._rng.choice(bulk_pb2.BulkKind.keys()[1:]))
         if action.kind in ON_EXECUTIONS:
-            action.executions.handler = self._rng.choice(HANDLERS)
+            action.executions.namespace, action.executions.handler = "*", self._rng.choice(HANDLERS)
         else:
             # Few jobs have names. Bulk actions spare the unnamed jobs, so the strict final accounting still covers
             # those.
-            action.jobs.name_contains = "name-"
+            action.jobs.namespace, action.jobs.name_contains = "*", "name-"
         return action
 
     def _excuse_jobs(self, action: bulk_pb2.BulkAction) -> None:

@@ -1,6 +1,7 @@
 """Checks bulk actions against a full scan of the store.
 
-An action must process every item that matches its filter from start to end, and no item that does not match.
+An action must process every item that matches its filter from start to end, and no item that does not match. With a
+preview's count, both hold for the counted items only, and it may process no other.
 """
 
 from collections.abc import Iterator
@@ -15,7 +16,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules.jobs import bulk_actions
 from raftsched.state.rules.search_texts import HIDDEN
 from raftsched.store import keys, rows
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import counted_items, job_table
 from raftsched.v1 import bulk_pb2
 from tests.sim.world.timeline import Violation
 
@@ -33,6 +34,8 @@ class BulkWatch:
     def __init__(self) -> None:
         # By action id: the items that matched when the action started.
         self._required: dict[int, set[int]] = {}
+        # By action id: the items that its preview has counted, if it had one.
+        self._counted: dict[int, set[int]] = {}
 
     def is_idle(self) -> bool:
         return not self._required
@@ -48,9 +51,10 @@ class BulkWatch:
         elif command.HasField("create_bulk_action"):
             for number in set(bulk_actions.running(context.writer.view())) - self._required.keys():
                 action = _action(context, number)
-                self._required[number] = {
-                    item for item in range(action.newest_id + 1) if _is_required(context, action, item)
-                }
+                items = set(range(action.newest_id + 1))
+                if line := command.create_bulk_action.counted:
+                    items = self._counted[number] = set(counted_items._items(line[2 * keys.ID_BYTES :]).tolist())
+                self._required[number] = {item for item in items if _is_required(context, action, item)}
         self._required.pop(command.cancel_bulk_action.action, None)
         if job := command.pause_job.job or command.resume_job.job or command.update_job.job:
             self._exempt({job})
@@ -75,6 +79,8 @@ class BulkWatch:
             item for item in step.items if item > action.newest_id or _fails_filter(context, before, item)
         ]:
             raise Violation(f"bulk action {action.id} takes {strangers}, which do not match")
+        if action.id in self._counted and (uncounted := set(step.items) - self._counted[action.id]):
+            raise Violation(f"bulk action {action.id} takes {uncounted}, which its preview has not counted")
         on_dead_letters = bulk_pb2.BulkKind.Name(action.kind).endswith("DEAD_LETTERS")
         if on_dead_letters and resolved != action.changed - before.changed:
             raise Violation(f"bulk action {action.id} has resolved {resolved} dead letters, but its count differs")

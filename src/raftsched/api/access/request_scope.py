@@ -25,7 +25,7 @@ from raftsched.api.access.resource_kinds import Kind
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.model import grants
-from raftsched.model.bulk_kinds import ON_EXECUTIONS
+from raftsched.model.bulk_kinds import ALL_NAMESPACES, ON_EXECUTIONS
 from raftsched.model.errors import PermissionDenied, RaftschedError
 from raftsched.state.queries.jobs import DEFAULT_NAME
 from raftsched.store.environment import View
@@ -255,6 +255,9 @@ class _RequestCheck:
             return
         wanted = getattr(action, side)
         wanted.SetInParent()
+        if self._namespace and wanted.namespace == ALL_NAMESPACES:
+            # All namespaces are then the caller's own.
+            wanted.namespace = ""
         queues = self._grant.queues
         if grants.ANY in queues or not bulk_rule(action.kind).runs:
             return

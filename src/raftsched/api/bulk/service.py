@@ -2,8 +2,9 @@
 
 A bulk action applies one operation, such as pause or replay, to every job or execution that matches a filter. This
 service only stores the action; the cluster then works through it in the background. A preview counts the matches, and
-returns `newest_id`, the highest job or execution id at that time. An action that is given this id leaves items with
-higher ids alone. A cancel of executions also covers *due jobs*: matching jobs that are due but have not fired yet.
+returns them in `counted`, with `newest_id`, the highest job or execution id at that time. An action that is given both
+leaves all other items alone. A cancel of executions also covers *due jobs*: matching jobs that are due but have not
+fired yet.
 """
 
 import asyncio
@@ -26,8 +27,8 @@ from raftsched.api.search.search_thread import on_search_thread
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.inputs.validate import check_id, check_request_id, check_text
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits, payload_text
-from raftsched.model.bulk_kinds import ON_EXECUTIONS
+from raftsched.model import levels, limits, payload_text
+from raftsched.model.bulk_kinds import ALL_NAMESPACES, ON_EXECUTIONS
 from raftsched.model.errors import InvalidField
 from raftsched.model.failure_groups import minor_group
 from raftsched.state.commands.bulk import check_due_jobs
@@ -42,6 +43,7 @@ from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.store import keys, rows
 from raftsched.store.cursors import keys_with_prefix
 from raftsched.store.environment import View
+from raftsched.store.jobs import counted_items
 from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, execution_pb2, job_pb2
 
 # One page of a preview searches in up to PREVIEW_SLICES slices, each of about SLICE_COST microseconds. It yields to the
@@ -100,16 +102,14 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
             response.due_jobs.CopyFrom(action.due_jobs)
         on_thread = bulk_search.reads_payloads(action)
         slice_cost, cost_left = bulk_search.THREAD_COST if on_thread else SLICE_COST, PREVIEW_SLICES * SLICE_COST
-        matches = Counter[bytes]()
+        matches, items = Counter[bytes](), list[int]()
         while cost_left > 0:
             search = partial(self._preview_slice, action, position, slice_cost)
             page = await on_search_thread(search) if on_thread else search()
             # A single large payload can cost more than a slice.
             cost_left -= max(slice_cost, page.examined) if on_thread else slice_cost
             matches.update(excerpt for _, excerpt in page.items if excerpt)
-            response.count += len(page.items)
-            examples = [item for item, _ in page.items[: EXAMPLES - len(response.example_ids)]]
-            response.example_ids.extend(filter(None, examples))
+            items += [item for item, _ in page.items]
             if not page.next:
                 break
             position = page.next
@@ -117,6 +117,10 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         else:
             response.next_page_token = encode_token(Listing.BULK_PREVIEW, scope, position, first_position)
             response.progress.CopyFrom(self._progress(action, position))
+        response.count = len(items)
+        response.example_ids.extend(item for item in items[:EXAMPLES] if item < counted_items.DUE_JOB)
+        if self._core.machine.level >= levels.COUNTED_ITEMS:
+            response.counted = await asyncio.to_thread(counted_items.line_of, items)
         for text in nsmallest(EXAMPLES, map(bytes.decode, matches), key=lambda text: (len(text), text)):
             response.matches.add(text=text, count=matches[text.encode()])
         return response
@@ -129,6 +133,9 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         check_request_id(key)
         create = command_pb2.CreateBulkAction(key=_scoped_key(key, context), fingerprint=_fingerprint(action))
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
+        if request.counted:
+            levels.require(levels.COUNTED_ITEMS, self._core.machine.level, field="counted")
+            create.counted = await asyncio.to_thread(_checked_lines, request)
         with self._core.store.read() as view:
             # Check for a retry before resolving the filter, since the names in it may no longer exist.
             if known := bulk_actions.action_of_request(view, create.key, create.fingerprint):
@@ -244,7 +251,7 @@ def _counted(view: View, action: bulk_pb2.BulkAction, position: int) -> Iterator
     """Scans for a preview's matches, from `position` on: first the jobs or executions, and then the due jobs.
 
     Each part is scanned newest first. A position up to `newest_id` is an item's id in the first part. In the second
-    part, it is `newest_id` plus the due job's id. A due job has no execution yet, so its match has the id 0.
+    part, it is `newest_id` plus the due job's id. A due job's match has DUE_JOB plus that id.
 
     In place of its row, each match has its excerpt.
     """
@@ -259,7 +266,8 @@ def _counted(view: View, action: bulk_pb2.BulkAction, position: int) -> Iterator
         newest_job = action.due_jobs.last_job_id
     for job, cost, found in bulk_due_jobs.newest_first(view, action, newest_job):
         if found:
-            yield Progress(action.newest_id + job, cost + excerpts.cost, (0, excerpts.of_job(*found).encode()))
+            match = counted_items.DUE_JOB + found[0], excerpts.of_job(*found).encode()
+            yield Progress(action.newest_id + job, cost + excerpts.cost, match)
         else:
             yield Progress(action.newest_id + job, cost)
 
@@ -281,6 +289,7 @@ def _checked(given: bulk_pb2.BulkAction) -> bulk_pb2.BulkAction:
     if other not in (None, side):
         raise InvalidField(f"does not go with this kind, which filters `{side}`", field=f"action.{other}")
     with within(f"action.{_filter_field(action)}", instead_of="filter"):
+        _settle_namespace(getattr(action, side))
         filters.check_job_filter(action.jobs)
         filters.check_execution_filter(action.executions)
         _check_states(action)
@@ -303,6 +312,24 @@ def _checked(given: bulk_pb2.BulkAction) -> bulk_pb2.BulkAction:
     return action
 
 
+def _settle_namespace(wanted: contents.Filter) -> None:
+    """Refuses a filter that leaves the namespace open. Clears ALL_NAMESPACES, since a search takes none for all."""
+    if wanted.namespace == ALL_NAMESPACES:
+        wanted.namespace = ""
+    elif not (wanted.namespace or wanted.parent_job_id or getattr(wanted, "job_id", 0)):
+        raise InvalidField(f'is required; name one, or "{ALL_NAMESPACES}" for all', field="filter.namespace")
+
+
+def _checked_lines(request: bulk_pb2.CreateBulkActionRequest) -> bytes:
+    """Returns `request.counted` as the command has it. Raises InvalidField."""
+    if not request.action.HasField("newest_id"):
+        raise InvalidField("is required with `counted`; take it from the same preview", field="action.newest_id")
+    lines = dict.fromkeys(request.counted)
+    if not all(map(counted_items.is_line, islice(lines, counted_items.MAX_LINES))):
+        raise InvalidField("must be the values that the pages of a preview returned", field="counted")
+    return "\n".join(lines).encode()
+
+
 def _check_phrases(wanted: contents.Filter) -> None:
     """Refuses what an empty shell variable leaves of a phrase, such as `order_id=`, which matches every order."""
     for field in ("text", "payload_contains"):
@@ -315,7 +342,7 @@ def _check_phrases(wanted: contents.Filter) -> None:
 
 def _check_states(action: bulk_pb2.BulkAction) -> None:
     taken = bulk_search.STATES[action.kind]
-    asked = {*action.executions.states, action.jobs.state} - {0}
+    asked = {*filters.matched_states(action.executions), action.jobs.state} - {0}
     if asked and not asked & taken:
         enum, field = (job_pb2.JobState, "state") if action.jobs.state else (execution_pb2.ExecutionState, "states")
         names = ", ".join(enum.Name(state).partition("_STATE_")[2] for state in sorted(taken))
@@ -328,7 +355,7 @@ def _resolve(view: View, action: bulk_pb2.BulkAction) -> None:
         if action.kind in ON_EXECUTIONS:
             action.executions.CopyFrom(filters.resolved_execution_filter(view, action.executions))
         else:
-            filters.resolved_job_filter(view, action.jobs)
+            action.jobs.CopyFrom(filters.resolved_job_filter(view, action.jobs))
         if action.kind == bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS:
             _refuse_unrelated_commands(view, action.executions)
 

@@ -6,7 +6,8 @@ typo.
 
 import copy
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, MutableSequence
+from typing import Any, TypeVar
 
 from raftsched.api.jobs.names import id_of
 from raftsched.inputs import validate
@@ -21,11 +22,18 @@ from raftsched.store.jobs import job_table
 from raftsched.v1.execution_pb2 import ExecutionFilter
 from raftsched.v1.job_pb2 import JobFilter, JobState
 
+_Filter = TypeVar("_Filter", JobFilter, ExecutionFilter)
+
 ERROR_PART_MAX_LENGTH = 1_000
 PHRASE_MAX_LENGTH = 200
 _MAX_ARGUMENTS = 10
 _ARGUMENT_VALUE_MAX_LENGTH = 1_000
 _MAX_STATES = 100
+# Whoever asks for the first of these states means the second too.
+_IMPLIED_STATES: dict[int, int] = {
+    ExecutionState.FAILED: ExecutionState.DEAD_LETTER,
+    ExecutionState.RUNNING: ExecutionState.LEASED,
+}
 _GROUP_ID = re.compile(rf"[0-9a-f]{{{GROUP_ID_LENGTH}}}")
 
 
@@ -35,13 +43,13 @@ def check_job_filter(wanted: JobFilter) -> None:
     if wanted.state not in JobState.values():
         names = ", ".join(sorted(JobState.keys()[1:], key=JobState.Value))
         raise InvalidField(f"{wanted.state} is not a state; the states are {names}", field="filter.state")
-    _check_states(wanted.last_outcomes, "filter.last_outcomes")
+    _check_states(wanted, "filter.last_outcomes")
 
 
 def check_execution_filter(wanted: ExecutionFilter) -> None:
     """Raises InvalidField if an execution filter is malformed."""
     _check_shared(wanted)
-    _check_states(wanted.states, "filter.states")
+    _check_states(wanted, "filter.states")
     since_ms = validate.timestamp_ms(wanted.since, "filter.since")
     until_ms = validate.timestamp_ms(wanted.until, "filter.until")
     if wanted.HasField("since") and wanted.HasField("until") and until_ms < since_ms:
@@ -60,19 +68,17 @@ def check_execution_filter(wanted: ExecutionFilter) -> None:
 
 
 def resolved_job_filter(view: View, wanted: JobFilter) -> JobFilter:
-    """Returns a validated filter unchanged. Raises UnknownName or JobNotFound if it names something unknown."""
-    _check_known(view, wanted)
-    return wanted
+    """Returns a copy of a validated filter, with its `matched_states`. Raises UnknownName and JobNotFound."""
+    return _resolved(view, wanted)
 
 
 def resolved_execution_filter(view: View, wanted: ExecutionFilter) -> ExecutionFilter:
-    """Returns a copy of a validated filter, with its job name replaced by the job's id.
+    """Returns a copy of a validated filter, with its `matched_states`, and the job's id in place of its name.
 
     The name is kept if that job has replaced earlier jobs with the same name, so that their executions match too.
     Raises UnknownName and JobNotFound.
     """
-    _check_known(view, wanted)
-    resolved = copy.deepcopy(wanted)
+    resolved = _resolved(view, wanted)
     if wanted.job_name:
         job = id_of(view, wanted.namespace, wanted.job_name, "filter.job_name")
         if jobs_of_name(view, wanted.namespace, wanted.job_name) == {job}:
@@ -80,6 +86,27 @@ def resolved_execution_filter(view: View, wanted: ExecutionFilter) -> ExecutionF
     elif wanted.job_id and job_table.get(view, keys.pack_id(wanted.job_id)) is None:
         raise JobNotFound(field="filter.job_id", job_id=str(wanted.job_id))
     return resolved
+
+
+def matched_states(wanted: JobFilter | ExecutionFilter) -> list[int]:
+    """Returns exactly the states of executions, or of last runs, that a request's filter matches. Empty means any."""
+    if wanted.retrying:
+        return [ExecutionState.FAILED]
+    states = _states(wanted)
+    return [*dict.fromkeys([*states, *(_IMPLIED_STATES.get(state, state) for state in states)])]
+
+
+def _resolved(view: View, wanted: _Filter) -> _Filter:
+    _check_known(view, wanted)
+    resolved = copy.deepcopy(wanted)
+    resolved.retrying = False
+    if states := matched_states(wanted):
+        _states(resolved)[:] = states
+    return resolved
+
+
+def _states(wanted: JobFilter | ExecutionFilter) -> MutableSequence[Any]:
+    return wanted.last_outcomes if isinstance(wanted, JobFilter) else wanted.states
 
 
 def _check_shared(wanted: JobFilter | ExecutionFilter) -> None:
@@ -121,7 +148,10 @@ def _check_arguments(arguments: Mapping[str, str]) -> None:
             raise InvalidField(message, field=field) from None
 
 
-def _check_states(states: Sequence[int], field: str) -> None:
+def _check_states(wanted: JobFilter | ExecutionFilter, field: str) -> None:
+    states = _states(wanted)
+    if states and wanted.retrying:
+        raise InvalidField("cannot be combined with `retrying`; give only one of them", field=field)
     if len(states) > _MAX_STATES or not set(states) <= set(ExecutionState):
         raise InvalidField(f"must be some of {', '.join(state.name for state in ExecutionState)}", field=field)
 

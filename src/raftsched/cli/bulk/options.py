@@ -18,7 +18,7 @@ from raftsched.cli.parsing.input_warnings import print_warnings
 from raftsched.cli.parsing.scope import OneValue
 from raftsched.cli.parsing.values import WholeNumber
 from raftsched.cli.printing.exit_codes import USAGE, Failure
-from raftsched.cli.printing.output import cell, print_json
+from raftsched.cli.printing.output import cell, print_json, to_json_value
 from raftsched.cli.search.filter_options import (
     ARGUMENT_ADVICE,
     Command,
@@ -154,7 +154,7 @@ def _run_bulk_action(
     is_ambiguous = len(preview.matches) > 1 and bool(where.keys() & {"text", "payload_contains"})
     examples = _examples(preview, noun) + f"{_EXACT_ADVICE}\n" * is_ambiguous
     if mode.dry_run and connection.as_json:
-        print_json(preview)
+        print_json({name: value for name, value in to_json_value(preview).items() if name != "counted"})
     elif not preview.count and (mode.dry_run or not (connection.as_json or mode.request_id)):
         click.echo(f"there is no matching {noun} to {verb}")
         if "arguments" in where:

@@ -35,8 +35,6 @@ Options = dict[str, tuple[str, dict[str, Any]]]
 ARGUMENT_ADVICE = (
     "--arg needs the whole path, such as order.id, or a position, such as 0; --text finds a value anywhere"
 )
-# Users who filter for running or failed executions usually mean these states too.
-_IMPLIED_STATES = {"running": ("leased",), "failed": ("dead_letter",)}
 _STATES_HELP = "repeat for several. Running includes leased, and failed includes dead_letter."
 
 
@@ -96,6 +94,7 @@ _JOBS: Options = {
         type=enum_choice(ExecutionState),
         multiple=True,
     ),
+    "retrying": _switch("--retrying", "Match jobs whose last run has failed, and waits for its retry."),
 }
 _DEAD_LETTERS: Options = {
     **_SHARED,
@@ -113,6 +112,7 @@ _EXECUTIONS: Options = {
     "state": _option(
         "--state", None, f"Match this state; {_STATES_HELP}", type=enum_choice(ExecutionState), multiple=True
     ),
+    "retrying": _switch("--retrying", "Match executions that have failed, and wait for their retry."),
     **_DEAD_LETTERS,
 }
 
@@ -180,7 +180,7 @@ def _value(name: str, value: Any, zone: ZoneInfo | None) -> Any:
         case "state" if isinstance(value, str):
             return JobState(value.upper())
         case "state" | "last_outcome":
-            return [ExecutionState(state.upper()) for word in value for state in (word, *_IMPLIED_STATES.get(word, ()))]
+            return [ExecutionState(word.upper()) for word in value]
     return value
 
 

@@ -42,7 +42,7 @@ class BulkCalls(ClientPart):
         client.
         """
         request = bulk_pb2.PreviewBulkActionRequest(action=self._bulk_action(kind, where, all=all))
-        count, due_jobs, counts = 0, "", Counter[str]()
+        count, due_jobs, counts, counted = 0, "", Counter[str](), list[str]()
         examples: tuple[int, ...] = ()
         while True:
             request.read.CopyFrom(self._read(not request.page_token))
@@ -50,6 +50,7 @@ class BulkCalls(ClientPart):
             count, examples = count + page.count, (*examples, *page.example_ids)[:_EXAMPLES]
             due_jobs = due_jobs or page.due_jobs.SerializeToString().hex()
             counts.update({match.text: match.count for match in page.matches})
+            counted.append(page.counted)
             if not page.next_page_token:
                 break
             if on_progress is not None and page.HasField("progress"):
@@ -58,7 +59,12 @@ class BulkCalls(ClientPart):
         shortest = sorted(counts, key=lambda text: (len(text), text))[:_EXAMPLES]
         matches = tuple(BulkMatch(text=text, count=counts[text]) for text in shortest)
         return BulkPreview(
-            count=count, newest_id=page.newest_id, example_ids=examples, due_jobs=due_jobs, matches=matches
+            count=count,
+            newest_id=page.newest_id,
+            example_ids=examples,
+            due_jobs=due_jobs,
+            matches=matches,
+            counted=tuple(counted) if "" not in counted else (),
         )
 
     async def create_bulk_action(
@@ -83,8 +89,8 @@ class BulkCalls(ClientPart):
         Args:
             kind: The action.
             all: Must be True if `where` has no condition other than a namespace, as a guard against mistakes.
-            preview: The result of `preview_bulk_action`. The action then skips items created after the preview, and
-                measures its progress against the preview's count.
+            preview: The result of `preview_bulk_action`. The action then affects only items that the preview has
+                counted, and measures its progress against that count.
             note: For PAUSE_JOBS, the note to set on the paused jobs.
             keep_progress: For REPLAY_DEAD_LETTERS, starts each replay with the last progress of its dead letter.
             afresh: For REPLAY_DEAD_LETTERS, starts each replay with an empty journal; see `replay`.
@@ -97,6 +103,7 @@ class BulkCalls(ClientPart):
             if preview.due_jobs:
                 action.due_jobs.ParseFromString(bytes.fromhex(preview.due_jobs))
         request = build(bulk_pb2.CreateBulkActionRequest, action=action, request_id=self._request_id(request_id))
+        request.counted.extend(preview.counted if preview else ())
         reads_payloads = where.get("arguments") or where.get("text") or where.get("payload_contains")
         work_s = _PAYLOAD_SEARCH_S if reads_payloads and action.kind in _STARTING_KINDS else 0.0
         response = await self._mutate(lambda stubs: stubs.bulk.CreateBulkAction, request, work_s)

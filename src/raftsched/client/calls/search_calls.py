@@ -69,6 +69,7 @@ class SearchCalls(ClientPart):
         payload_previews: bool = False,
         arguments: Arguments | None = None,
         host_jobs: bool = False,
+        retrying: bool = False,
     ) -> AsyncIterator[Job]:
         """Lists the jobs that match all given filters; see JobFilter. Pages are fetched as they are consumed.
 
@@ -90,6 +91,7 @@ class SearchCalls(ClientPart):
             queue=queue,
             name_contains=name_contains,
             last_outcome=last_outcome,
+            retrying=retrying,
             recurring=recurring,
             search_steps=search_steps,
             parent_job_id=parent_job_id,

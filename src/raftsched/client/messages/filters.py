@@ -49,8 +49,11 @@ class JobFilter(_SharedFilter, total=False):
     # Empty means the client's namespace, and "*" means all namespaces.
     namespace: str
     state: JobState | None
-    # The state of the job's newest execution. If several states are given, any of them matches.
+    # The state of the job's newest execution. If several states are given, any of them matches. FAILED includes
+    # DEAD_LETTER, and RUNNING includes LEASED.
     last_outcome: States | None
+    # Selects the jobs whose newest execution waits for its retry. Use it instead of `last_outcome`.
+    retrying: bool
     # Selects only cron and interval jobs, and their downstream jobs.
     recurring: bool
 
@@ -81,7 +84,10 @@ class DeadLetterFilter(FailureConditions, total=False):
 class ExecutionFilter(DeadLetterFilter, total=False):
     """The keyword arguments that filter executions. An execution must match every argument that is given."""
 
+    # Any of these states matches. FAILED includes DEAD_LETTER, and RUNNING includes LEASED.
     state: States | None
+    # Selects the executions that have failed, and wait for their retry. Use it instead of `state`.
+    retrying: bool
     # Excludes dead letters that were replayed or discarded.
     unresolved: bool
 
@@ -149,6 +155,8 @@ def bulk_filter(build: Callable[[Any, str], F], where: Mapping[str, Any], namesp
     # If every condition is empty and `all` is not set, the cluster rejects the filter itself, and suggests `all`.
     if empty and (takes_all or empty != given):
         raise InvalidField("is empty; give a value, or leave the argument out", field=empty[0])
+    if not (message.namespace or isinstance(where.get("job"), int)):
+        message.namespace = ALL_NAMESPACES
     return message
 
 

@@ -28,7 +28,7 @@ class BulkPreview:
 
     `count` is the number of jobs or executions that the action would affect, and `example_ids` lists up to 10 of them.
     `newest_id` is the highest job or execution id at the time of the preview. An action that is started with this
-    preview skips higher ids.
+    preview affects only the items that it has counted.
     """
 
     count: int
@@ -39,6 +39,8 @@ class BulkPreview:
     due_jobs: str = ""
     # The 10 shortest of the different texts that the filter's substrings match.
     matches: tuple[BulkMatch, ...] = ()
+    # Opaque values for `create_bulk_action`, which identify the counted items.
+    counted: tuple[str, ...] = ()
 
 
 @frozen(kw_only=True)

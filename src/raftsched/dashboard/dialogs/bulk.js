@@ -1,16 +1,14 @@
 // The dialog for a bulk action. It counts the items that match a filter, and starts the action when the user confirms.
-// Items that are created after the count are not affected, nor are later dead letters. Other items may begin to match,
-// so the dialog counts again before it starts the action, and asks again if it finds more. The user cannot confirm
-// before the list behind the dialog shows the same filter.
+// The action affects only the counted items. The user cannot confirm before the list behind the dialog shows the same
+// filter.
 
 import { change } from "../api/change.js";
-import { asProblem, call, Problem } from "../api/client.js";
+import { asProblem, call } from "../api/client.js";
 import { ownNamespace } from "../api/rights.js";
 import { meter } from "../charts/meter.js";
 import { h } from "../lib/dom.js";
 import { plural, sentence } from "../lib/format.js";
 import { redraw } from "../lib/redraw.js";
-import { iso, now } from "../lib/time.js";
 import { action } from "../ui/action.js";
 import { visible } from "../ui/data.js";
 import { openDialog } from "../ui/dialog.js";
@@ -27,9 +25,9 @@ import { noteField } from "./pause.js";
  */
 /** @typedef {{expected: number} & Pick<Api.Calls["POST /api/bulk-actions"]["request"], "newest_id" | "due_jobs">} Counted */
 /**
- * The state of a count. `searched` is a fraction, and `ids` has the items that the preview gave as examples.
- * @typedef {{data: Counted, pending: boolean, problem?: Problem, searched: number, matches: Map<string, number>,
- *   ids: Set<string | null>}} Count
+ * The state of a count. `searched` is a fraction, and `pages` has the field `counted` of each page of the preview.
+ * @typedef {{data: Counted, pending: boolean, problem?: import("../api/client.js").Problem, searched: number,
+ *   matches: Map<string, number>, pages: string[]}} Count
  */
 
 export const STARTS_OVER =
@@ -62,7 +60,7 @@ const KINDS = {
   PAUSE_JOBS: { verb: "Pause", noun: "job", effect: "They do not fire until they are resumed.", final: false },
   RESUME_JOBS: { verb: "Resume", noun: "paused job", effect: "Each job applies its catch-up policy.", final: false },
   CANCEL_JOBS: { verb: "Cancel", noun: "job", effect: "They never run again.", final: true },
-  DELETE_JOBS: { verb: "Delete", noun: "job", effect: "Their history is also deleted permanently.", final: true },
+  DELETE_JOBS: { verb: "Delete", noun: "job", effect: "Their history and their children are also deleted permanently.", final: true },
 };
 
 /**
@@ -94,21 +92,19 @@ export function bulkAction(label, kind, listed, about) {
 /** @param {keyof typeof KINDS} kind @param {Listed} listed @param {string} [about] */
 async function openBulkDialog(kind, { list, ...selection }, about) {
   const { verb, noun, effect, final } = KINDS[kind];
-  // An unfinished execution changes with every attempt, so a time would not pin it.
-  const pinned = kind === "CANCEL_EXECUTIONS" ? {} : { until: iso(now()) };
-  const executions = selection.executions && { ...selection.executions, ...pinned };
-  const request = { kind, jobs: selection.jobs, executions, all: true };
-  const form = { note: "", start: "", count: "", later: "" };
-  let hasGrown = false;
   const wanted = selection.jobs ?? selection.executions;
+  const namespace = wanted?.namespace || ownNamespace() || "*";
+  const jobs = selection.jobs && { ...selection.jobs, namespace };
+  const executions = selection.executions && { ...selection.executions, namespace };
+  const request = { kind, jobs, executions, all: true };
+  const form = { note: "", start: "", count: "" };
   const settings = () => ({
     note: form.note,
     keep_progress: form.start === "progress",
     afresh: form.start === "afresh" || undefined,
   });
-  let counted = newCount();
-  /** @type {Count | undefined} */
-  let recount;
+  /** @type {Count} */
+  const counted = { data: { expected: 0 }, pending: true, searched: 0, matches: new Map(), pages: [] };
   const total = () => counted.data.expected;
   const isCounting = () => counted.pending || !list().pages;
   const problem = () => counted.problem ?? (list().pages ? undefined : list().problem);
@@ -130,8 +126,7 @@ async function openBulkDialog(kind, { list, ...selection }, about) {
         ? notice("bad", sentence(problem()?.message ?? ""))
         : notice(final ? "warn" : "busy", `${isCounting() ? "Counting…" : "Found"} ${plural(total(), noun)}`, effect),
     ),
-    recount && h("p.muted", { role: "status" }, "Counting again…"),
-    progress(recount ?? counted),
+    progress(counted),
     mayEndSteps() && h("p", {}, `This includes any step of a workflow that matches. ${WITHOUT_A_STEP}`),
     counted.matches.size > 0 && examples(counted.matches, total(), noun),
     !counted.pending &&
@@ -140,8 +135,6 @@ async function openBulkDialog(kind, { list, ...selection }, about) {
         inputmode: "numeric",
         hint: "To take only one value, use the field “Exactly” above the list.",
       }),
-    hasGrown &&
-      field("If more match", form, "later", { choices: { "": "Ask me again", include: `${verb} those too` } }),
     kind === "PAUSE_JOBS" && noteField(form),
     kind === "REPLAY_DEAD_LETTERS" &&
       field("How to replay", form, "start", { choices: STARTS, hint: STARTS_HINTS[form.start] }),
@@ -155,38 +148,21 @@ async function openBulkDialog(kind, { list, ...selection }, about) {
     body,
     ready: () => !isCounting() && total() > 0 && (!needsCount() || form.count.trim() === String(total())),
     async submit() {
-      if (!form.later) await countAgain();
-      await change("POST /api/bulk-actions", { ...request, ...counted.data, ...settings() }, workMs);
+      // During an upgrade, the pages may not identify their items yet.
+      const items = counted.pages.every(Boolean) && { counted: counted.pages };
+      await change("POST /api/bulk-actions", { ...request, ...counted.data, ...items, ...settings() }, workMs);
     },
   });
-  async function countAgain() {
-    const { newest_id, due_jobs } = counted.data;
-    const latest = newCount();
-    recount = latest;
-    // This node may not have applied what somebody has just changed through another.
-    await runCount(latest, { ...request, newest_id, due_jobs, linearizable: true }, signal);
-    recount = undefined;
-    if (signal.aborted) throw new Problem(409, "Nothing was changed, because the dialog was closed during the count.");
-    if (latest.problem) throw latest.problem;
-    if (!exceeds(latest, counted)) return;
-    [counted, hasGrown] = [latest, true];
-    throw new Problem(
-      409,
-      `Nothing was changed, because other ${noun}s match now. Check the count, and confirm again.`,
-    );
-  }
-  await runCount(counted, request, signal);
+  // This node may not have applied what somebody has just changed through another.
+  await runCount(counted, { ...request, linearizable: true }, signal);
 }
-
-/** @returns {Count} */
-const newCount = () => ({ data: { expected: 0 }, pending: true, searched: 0, matches: new Map(), ids: new Set() });
 
 /**
  * Adds up the pages of a preview in `count`.
  * @param {Count} count @param {Api.Calls["POST /api/bulk-actions:preview"]["request"]} request @param {AbortSignal} signal
  */
 async function runCount(count, request, signal) {
-  const { data, matches, ids } = count;
+  const { data, matches, pages } = count;
   try {
     for (let cursor = ""; count.pending; redraw()) {
       const page = await call("POST /api/bulk-actions:preview", { ...request, cursor }, { signal });
@@ -194,7 +170,7 @@ async function runCount(count, request, signal) {
       data.newest_id = page.newest_id;
       data.due_jobs ??= page.due_jobs;
       for (const one of page.matches) matches.set(one.text, (matches.get(one.text) ?? 0) + one.count);
-      for (const id of page.example_ids) ids.add(id);
+      pages.push(page.counted);
       count.searched = page.progress?.fraction ?? 0;
       cursor = page.next_cursor ?? "";
       count.pending = !!cursor;
@@ -204,13 +180,6 @@ async function runCount(count, request, signal) {
     redraw();
   }
 }
-
-/**
- * Whether `latest` has found more items. If the preview has named all confirmed items, any other item counts as more.
- * @param {Count} latest @param {Count} confirmed
- */
-const exceeds = (latest, { data, ids }) =>
-  latest.data.expected > data.expected || (ids.size === data.expected && [...latest.ids].some((id) => !ids.has(id)));
 
 /** @param {Count} count */
 const progress = ({ pending, searched }) =>
@@ -246,5 +215,5 @@ function described(selection) {
   const set = conditions(selection);
   const all = ownNamespace() ? `the whole namespace ${ownNamespace()}` : "the whole cluster";
   if (!set.length) return h("p", {}, `No filter is set, so this applies to ${all}.`);
-  return facts(Object.fromEntries(set));
+  return facts({ Namespace: ownNamespace() || "All namespaces", ...Object.fromEntries(set) });
 }

@@ -14,12 +14,12 @@ import { PAGE_SIZE, paged } from "../ui/loaded.js";
 
 /** @type {Record<string, NonNullable<Api.Execution["status"]>[]>} */
 const STATUSES = {
-  running: ["LEASED", "RUNNING"],
+  running: ["RUNNING"],
   waiting: ["PENDING", "SNOOZED"],
   flows_waiting: ["SNOOZED"],
-  retrying: ["FAILED"],
+  retrying: [],
   dead_letter: ["DEAD_LETTER"],
-  unresolved: ["FAILED", "DEAD_LETTER"],
+  unresolved: ["FAILED"],
   succeeded: ["SUCCEEDED"],
   cancelled: ["CANCELLED"],
 };
@@ -41,7 +41,8 @@ export function executionsPage() {
     failure_group: cause,
     error_contains,
     since: since(isSearching()),
-    statuses: kind ? STATUSES[kind] : undefined,
+    statuses: kind && kind !== "retrying" ? STATUSES[kind] : undefined,
+    retrying: kind === "retrying" || undefined,
     unresolved: kind === "unresolved",
   };
   const page = {

@@ -44,8 +44,9 @@ const STATUSES = {
 };
 const OUTCOMES = {
   "": "Any last run",
-  DEAD_LETTER: "Last run failed",
-  FAILED: "Last run is retrying",
+  FAILED: "Last run failed",
+  RETRYING: "Last run is retrying",
+  DEAD_LETTER: "Last run is a dead letter",
   SUCCEEDED: "Last run succeeded",
 };
 const JOB_KINDS = { "": "Any schedule", recurring: "Recurring only" };
@@ -69,7 +70,8 @@ export function jobsPage() {
     labels: namedValue(label),
     parent_job_id: parent,
     status: chosen("status", STATUSES),
-    last_outcomes: outcome && [outcome],
+    last_outcomes: outcome && outcome !== "RETRYING" ? [outcome] : undefined,
+    retrying: outcome === "RETRYING" || undefined,
   };
   const orders = isSearching() ? SEARCH_ORDERS : ORDERS;
   const order = isSearching() ? (chosen("order", SEARCH_ORDERS) ?? "NEWEST") : chosen("order", ORDERS);

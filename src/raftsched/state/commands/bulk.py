@@ -15,7 +15,7 @@ from itertools import islice
 from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import errors, limits
+from raftsched.model import errors, levels, limits
 from raftsched.model.bulk_kinds import ENDS_JOBS, ON_EXECUTIONS, due_job_rank, scan_length
 from raftsched.model.errors import InvalidField, TooManyBulkActions
 from raftsched.state.commands import delete
@@ -35,7 +35,7 @@ from raftsched.state.rules.row_budget import Budget
 from raftsched.state.rules.stopping.pausing import pause_job
 from raftsched.store import keys, rows
 from raftsched.store.executions import superseded
-from raftsched.store.jobs import bulk_rows, job_table
+from raftsched.store.jobs import bulk_rows, counted_items, job_table
 from raftsched.store.jobs.declarations import workflow_size
 from raftsched.store.meta import id_gaps
 from raftsched.v1 import bulk_pb2, execution_pb2
@@ -63,6 +63,9 @@ def apply_create_bulk_action(context: ApplyContext, command: command_pb2.CreateB
     """Stores a new running action. Raises InvalidField, IdempotencyConflict or TooManyBulkActions."""
     asked = _decode_and_check(command)
     check_due_jobs(asked, context.state.jobs)
+    counted = command.counted.split(maxsplit=counted_items.MAX_LINES) if context.level >= levels.COUNTED_ITEMS else []
+    if len(counted) > counted_items.MAX_LINES:
+        raise InvalidField(f"must have at most {counted_items.MAX_LINES:,} pages; narrow the filter", field="counted")
     view, table = context.writer.view(), context.tables.bulk_actions
     if known := bulk_actions.action_of_request(view, command.key, command.fingerprint):
         return BulkActionCreated(known)
@@ -79,6 +82,8 @@ def apply_create_bulk_action(context: ApplyContext, command: command_pb2.CreateB
     status.create_time.FromMilliseconds(context.now_ms)
     _put(context, command_pb2.StoredBulkAction(asked=command.action, status=status, record=context.token))
     context.writer.put(table, bulk_rows.running(status.id), b"")
+    if counted:
+        counted_items.put(context.writer, status.id, counted)
     old = islice(bulk_actions.newest_first(view), MAX_KEPT, None)
     context.writer.delete_many(table, [bulk_rows.action(number) for number in old if number not in running])
     idempotency_keys.put(
@@ -330,6 +335,7 @@ def _end(context: ApplyContext, stored: command_pb2.StoredBulkAction, state: bul
     stored.status.end_time.FromMilliseconds(context.now_ms)
     _put(context, stored)
     context.writer.delete(context.tables.bulk_actions, bulk_rows.running(stored.status.id))
+    counted_items.delete(context.writer, stored.status.id)
 
 
 def _put(context: ApplyContext, stored: command_pb2.StoredBulkAction) -> None:

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from functools import cache
 from itertools import islice, takewhile
 
+from raftsched.model import levels
 from raftsched.model.bulk_kinds import ENDS_JOBS, ON_EXECUTIONS, due_job_rank
 from raftsched.model.limits import HISTORY_SEARCH_MAX
 from raftsched.model.transitions import TERMINAL, ExecutionState
@@ -22,10 +23,11 @@ from raftsched.state.queries.search.matchers import LOOKUP_COST, ExecutionMatche
 from raftsched.state.queries.search.progress import Progress, take
 from raftsched.store import keys, rows
 from raftsched.store.cursors import keys_with_prefix
-from raftsched.store.environment import View
+from raftsched.store.environment import View, level_of
 from raftsched.store.executions.families import Family
+from raftsched.store.executions.replays import is_finished
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs import dormancy, job_table
+from raftsched.store.jobs import counted_items, dormancy, job_table
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.meta import id_gaps
 from raftsched.v1 import bulk_pb2, job_pb2
@@ -66,19 +68,28 @@ def reads_payloads(action: bulk_pb2.BulkAction) -> bool:
 def newest_first(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Iterator[Progress[int]]:
     """Scans for the action's items from `newest_id` down. A position is the newest id yet to be scanned."""
     scan = _matches(view, action, newest_id)
-    is_cancel = action.kind in (bulk_pb2.BULK_KIND_CANCEL_JOBS, bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS)
-    return _without_descendants(view, action, scan) if is_cancel and view.cursor(view.tables.families).first() else scan
+    if action.kind == bulk_pb2.BULK_KIND_DELETE_JOBS:
+        takes_trees = level_of(view) >= levels.DELETED_DESCENDANTS
+    else:
+        takes_trees = action.kind in (bulk_pb2.BULK_KIND_CANCEL_JOBS, bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS)
+    has_trees = takes_trees and view.cursor(view.tables.families).first()
+    return _without_descendants(view, action, scan) if has_trees else scan
 
 
 def _without_descendants(
     view: View, action: bulk_pb2.BulkAction, scan: Iterator[Progress[int]]
 ) -> Iterator[Progress[int]]:
-    """Omits the items that the cancel of another item, their ancestor, will reach.
+    """Omits the items that the cancel or the deletion of another item, an ancestor that needs them, will reach.
 
-    Cancelling them first would end their parent's wait, and so start its next stage.
+    Cancelling them first would end their parent's wait, and so start its next stage. Deleting them would be refused.
     """
     reader, on_executions = ExecutionReader(view), action.kind in ON_EXECUTIONS
     job_matcher, execution_matcher = JobMatcher(view, action.jobs), ExecutionMatcher(view, action.executions)
+
+    def needs_children(execution_row: bytes) -> bool:
+        if action.kind == bulk_pb2.BULK_KIND_DELETE_JOBS:
+            return not is_finished(execution_row)
+        return execution_row[rows.EXECUTION_STATUS] not in TERMINAL
 
     @cache
     def covers(family: Family | None) -> bool:
@@ -86,7 +97,7 @@ def _without_descendants(
             return False
         execution_row, packed_job = reader.get(keys.pack_id(family.execution)), keys.pack_id(family.job)
         job_row = job_table.get(view, packed_job)
-        if not execution_row or not job_row or execution_row[rows.EXECUTION_STATUS] in TERMINAL:
+        if not execution_row or not job_row or not needs_children(execution_row):
             is_item = False
         elif on_executions:
             is_in_range = not action.HasField("newest_id") or family.execution <= action.newest_id
@@ -175,6 +186,15 @@ def find_items(
 
     `passed` is the action's cursor: the number of ids that it has already covered.
     """
+    items, passed_after = _next_matches(view, action, passed, limit, max_cost)
+    offset = counted_items.DUE_JOB if passed >= action.newest_id else 0
+    counted = counted_items.allowed(view, action.id, [offset + item for item in items])
+    return {item: row for item, row in items.items() if offset + item in counted}, passed_after
+
+
+def _next_matches(
+    view: View, action: bulk_pb2.BulkAction, passed: int, limit: int, max_cost: int
+) -> tuple[dict[int, bytes], int]:
     if action.kind == bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS:
         return _oldest_first(view, action, passed, limit, max_cost)
     if passed >= action.newest_id and action.HasField("due_jobs"):

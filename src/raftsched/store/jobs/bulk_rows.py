@@ -4,12 +4,18 @@ from raftsched.store import keys
 
 # (ACTION, id u64) -> a serialized internal.v1.StoredBulkAction
 ACTION = b"a"
+# (COUNTED, id u64, ...); see counted_items.py
+COUNTED = b"c"
 # (RUNNING, id u64) -> empty; present while the action is running
 RUNNING = b"r"
 
 
 def action(number: int) -> bytes:
     return ACTION + keys.pack_id(number)
+
+
+def counted(number: int) -> bytes:
+    return COUNTED + keys.pack_id(number)
 
 
 def running(number: int) -> bytes:

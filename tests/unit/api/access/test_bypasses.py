@@ -98,8 +98,15 @@ async def test_a_bulk_replay_is_refused_for_a_job_that_moved_to_a_forbidden_queu
     assert error.reason == "PERMISSION_DENIED"
     await bulk(teams, teams.tokens[0], kind=REPLAY, executions={"handler": "shop.handler"})
     await teams.admin.set_access_mode(AccessMode.OBSERVE)
-    await bulk(teams, teams.tokens[0], kind=REPLAY, all=True)
+    await bulk(teams, teams.tokens[0], kind=REPLAY, executions={"namespace": "*"}, all=True)
     assert [(one.call, one.count) for one in await teams.admin.refusals()] == [("CreateBulkAction", 2)]
+
+
+async def test_a_token_fixes_the_namespace_of_a_bulk_action(teams: Teams) -> None:
+    token = await teams.token(Role.EDITOR)
+    unnamed = await bulk(teams, token, kind=RESUME, all=True)
+    starred = await bulk(teams, token, kind=RESUME, jobs={"namespace": "*"}, all=True)
+    assert starred.jobs.namespace == unnamed.jobs.namespace != ""
 
 
 async def test_the_wrong_kind_of_filter_is_rejected_and_does_not_match_everything(teams: Teams) -> None:

@@ -1,5 +1,6 @@
-"""A test driver for the leader's background loop that executes bulk actions."""
+"""A test driver for the leader's background loop that executes bulk actions, and helpers for their tests."""
 
+from raftsched.client import BulkAction, Client, JobSpec
 from raftsched.dispatch import bulk_loop
 from raftsched.dispatch.pending import OnResult
 from raftsched.internal.v1 import command_pb2
@@ -46,3 +47,20 @@ class Leader:
         on_result(self.core.apply(command))
         self.core.apply(command)
         return True
+
+
+async def make_dead(api: Api, client: Client, handlers: list[str]) -> int:
+    """Creates dead letters. Returns the session of the worker that failed them."""
+    await client.create_many(JobSpec(handler=handler) for handler in handlers)
+    api.core.fire()
+    session = api.core.open_session()
+    while (leased := api.core.lease(session)).executions:
+        api.core.fail(leased)
+    return session
+
+
+async def finish(api: Api, client: Client, action: BulkAction) -> BulkAction:
+    """Runs the bulk actions to their end, with a new leader for each step."""
+    while Leader(api).poll():
+        pass
+    return await client.get_bulk_action(action.id, linearizable=True)

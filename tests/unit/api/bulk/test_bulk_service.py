@@ -8,7 +8,6 @@ import pytest
 
 from raftsched.api.bulk import service
 from raftsched.client import (
-    BulkAction,
     BulkActionNotFound,
     BulkKind,
     BulkState,
@@ -27,7 +26,7 @@ from raftsched.client.errors import DisksNearlyFull
 from raftsched.dispatch import bulk_loop
 from raftsched.state.commands import bulk
 from tests.unit.api.apply.support import expire, run_all
-from tests.unit.api.bulk.bulk_leader import Leader
+from tests.unit.api.bulk.bulk_leader import Leader, finish, make_dead
 from tests.unit.api.support import Api
 
 REPLAY = BulkKind.REPLAY_DEAD_LETTERS
@@ -38,23 +37,6 @@ HOUR = timedelta(hours=1)
 async def client(api: Api) -> AsyncIterator[Client]:
     async with Client([api.address], caller="ann") as client:
         yield client
-
-
-async def make_dead(api: Api, client: Client, handlers: list[str]) -> int:
-    """Creates dead letters. Returns the session of the worker that failed them."""
-    await client.create_many(JobSpec(handler=handler) for handler in handlers)
-    api.core.fire()
-    session = api.core.open_session()
-    while (leased := api.core.lease(session)).executions:
-        api.core.fail(leased)
-    return session
-
-
-async def finish(api: Api, client: Client, action: BulkAction) -> BulkAction:
-    """Runs the bulk actions to their end, with a new leader for each step."""
-    while Leader(api).poll():
-        pass
-    return await client.get_bulk_action(action.id, linearizable=True)
 
 
 @pytest.mark.suite("long")

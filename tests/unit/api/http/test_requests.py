@@ -16,11 +16,11 @@ async def test_a_bulk_action_refuses_empty_conditions(http: Http) -> None:
     empty: dict[str, Any] = {"namespace": "", "queue": "", "labels": {}, "last_outcomes": [], "name_contains": ""}
     for key, value in (*empty.items(), ("recurring", False)):
         for path in ("bulk-actions", "bulk-actions:preview"):
-            action = {"kind": "DELETE_JOBS", "jobs": {"handler": NIGHTLY["handler"], key: value}}
+            action = {"kind": "DELETE_JOBS", "jobs": {"namespace": "*", "handler": NIGHTLY["handler"], key: value}}
             response = await http.send(f"POST /api/{path}", action)
             assert response.refusal == REFUSED
             assert f"/jobs/{key}" in response.body.decode()
-    absent = {"handler": NIGHTLY["handler"], "queue": None, "unresolved": False}
+    absent = {"namespace": "*", "handler": NIGHTLY["handler"], "queue": None, "unresolved": False}
     await http.ok("POST /api/bulk-actions", {"kind": "CANCEL_EXECUTIONS", "executions": absent})
 
 

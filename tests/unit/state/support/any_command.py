@@ -17,7 +17,7 @@ from raftsched.model.size_budget import STAGES, Stage
 from raftsched.model.transitions import TERMINAL
 from raftsched.state.results import BulkActionCreated, Done, SessionOpened
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import task_versions
+from raftsched.store.jobs import counted_items, task_versions
 from raftsched.store.queues import history_rows
 from raftsched.v1 import access_pb2, bulk_pb2, execution_pb2, job_pb2, limit_pb2
 from raftsched.v1.worker_pb2 import Note, OutputKind
@@ -341,7 +341,8 @@ class AnyCommand(AnyOrder):
         """Runs a bulk action on arbitrary items. Real items too may have stopped matching since the leader's search."""
         asked = bulk_pb2.BulkAction(kind=kind).SerializeToString()
         key = str(self.node.machine.applied_index)
-        create = command_pb2.CreateBulkAction(action=asked, key=key, fingerprint=bytes(16))
+        counted = counted_items.line_of(items).encode() if len(items) % 2 else b""
+        create = command_pb2.CreateBulkAction(action=asked, key=key, fingerprint=bytes(16), counted=counted)
         action = self.node.want(BulkActionCreated, create).action
         if "DELETE" in kind:
             self.series = {job: series for job, series in self.series.items() if job not in items}
