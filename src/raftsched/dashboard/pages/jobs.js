@@ -130,7 +130,7 @@ const hasPlainStatus = ({ status }) => ["SCHEDULED", "ACTIVE", "SUCCEEDED", "DEA
 function shownRun({ unsuccessful_run: run, last_run }) {
   if (!run) return last_run;
   // An unsuccessful run that has not ended is retrying, also while its next attempt is in progress.
-  return !run.outcome || hasEnded({ status: run.outcome }) ? run : { ...run, outcome: /** @type {const} */ ("FAILED") };
+  return hasEnded({ status: run.outcome }) ? run : { ...run, outcome: /** @type {const} */ ("FAILED") };
 }
 
 /** @param {Api.Job} job */

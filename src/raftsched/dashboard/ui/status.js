@@ -30,7 +30,6 @@ const LOOKS = {
   THROTTLED: ["warn", "clock"],
   DRAINING: ["warn", "pause"],
   UNPROTECTED: ["warn", "warning"],
-  UNKNOWN: ["warn", "warning"],
   LEASE_LOST: ["warn", "warning"],
   UPSTREAM_FAILED: ["warn", "skip"],
   TICK_SKIPPED: ["warn", "skip", "Skipped"],
