@@ -101,7 +101,7 @@ def _describe(view: View, jobs: Sequence[FailingJob], is_partial: bool) -> Healt
     profile = get_profile(view, execution_row[rows.EXECUTION_PROFILE])
     names = _names(view, first)
     step = names.step
-    place = "" if profile.namespace == DEFAULT_NAME else f" in the namespace {profile.namespace}"
+    place = place_phrase(profile.namespace)
     is_dead = any(job.has_dead_letter for job in jobs)
     if len(jobs) > 1:
         amount, since_ms = f"{'At least ' if is_partial else ''}{len(jobs):,}", min(job.since_ms for job in jobs)
@@ -124,7 +124,7 @@ def _describe(view: View, jobs: Sequence[FailingJob], is_partial: bool) -> Healt
             predicate = "is the retry of a task that has failed"
         else:
             predicate = "has failed" if is_dead else "has failed, and is being retried"
-        subject = f"The step {names.title}" if step else _job(view, first.id, profile.handler)
+        subject = f"The step {names.title}" if step else job_phrase(view, first.id, profile.handler)
         summary = f"{subject}{place} {predicate}."
     if first.replaced:
         next_step = "Find out why the runs take so long, or give the job a longer interval or another overlap policy."
@@ -169,7 +169,11 @@ def _command_task(view: View, job: FailingJob, handler: str) -> str:
     return group.task if group else ""
 
 
-def _job(view: View, job: int, handler: str) -> str:
+def place_phrase(namespace: str) -> str:
+    return "" if namespace == DEFAULT_NAME else f" in the namespace {namespace}"
+
+
+def job_phrase(view: View, job: int, handler: str) -> str:
     name = rows.job_name(job_table.get(view, keys.pack_id(job)) or b"")
     return f"The job {name}" if name else f"Job {job} ({handler})"
 

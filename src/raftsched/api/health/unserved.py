@@ -112,7 +112,7 @@ def unserved_problems(
             return problem("NO_WORKER", summary, _sentence(namespace_remedy(one.namespace)), show, queue=one.queue)
         if one.lack is UnservedReason.LARGE_PAYLOAD:
             return problem("NO_WORKER", summary, "Start a worker that accepts large payloads.", show, queue=one.queue)
-        remedy = "Start a worker with this handler, or correct the jobs' handler."
+        remedy = "Start a worker with this handler, or correct the jobs' handler. If it was deleted, cancel them."
         return problem("NO_HANDLER", summary, remedy, show, queue=one.queue, handler=one.handler)
 
     namespaces, handlers, large = (

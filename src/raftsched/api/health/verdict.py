@@ -12,6 +12,7 @@ from raftsched.api.executions.failure_ranking import FailureRanker
 from raftsched.api.health import alerting
 from raftsched.api.health.failures import add_failure_groups, dead_letter_problems, failing_problems
 from raftsched.api.health.hosts import host_problems, standard_error_problems
+from raftsched.api.health.hung_runs import hung_problems
 from raftsched.api.health.nodes import node_problems
 from raftsched.api.health.paces import pace_problems
 from raftsched.api.health.schedules import schedule_problems
@@ -25,6 +26,7 @@ from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.ejections import ejected_workers
 from raftsched.state.queries.failing import MAX_FOUND, failing_jobs
 from raftsched.state.queries.hosts import hosts_in_trouble
+from raftsched.state.queries.hung_runs import hung_runs
 from raftsched.state.queries.limits import limit_warning
 from raftsched.v1 import cluster_pb2, job_pb2
 from raftsched.v1.alert_pb2 import ALERT_KIND_GRANT_EXPIRING, ALERT_KIND_STANDARD_ERROR, Alert
@@ -123,6 +125,8 @@ class HealthChecker:
             warnings = [one for one in alarms if one.kind == ALERT_KIND_STANDARD_ERROR]
             alarms = [one for one in alarms if one.kind != ALERT_KIND_STANDARD_ERROR and one.queue not in named]
             failures, minor_failures = failing_problems(view, failing)
+            hung, hung_work = hung_runs(view, now_ms)
+            hanging = hung_problems(view, hung)
             problems = [
                 *alerting.channel_problems(view),
                 *host_problems(hosts),
@@ -130,6 +134,7 @@ class HealthChecker:
                 *reported_problems(machine),
                 *worker_problems(view, ejected),
                 *pace_problems(view, machine),
+                *hanging,
                 *failures,
                 *unserved,
                 *unregistered,
@@ -138,9 +143,9 @@ class HealthChecker:
                 *alerting.rule_problems(view),
                 *minor_failures,
             ]
-            add_failure_groups(view, problems)
+            add_failure_groups(view, [one for one in problems if one not in hanging])
             is_partial |= failing.is_partial or has_unread_reports
-            work = failing.work + 3 * len(machine.queues.ready_since_ms) + view.entries(view.tables.alerts)
+            work = failing.work + hung_work + 3 * len(machine.queues.ready_since_ms) + view.entries(view.tables.alerts)
             reused_ms = range(now_ms, now_ms + REUSED_MS * (is_partial or work > COSTLY_WORK))
             index, warning = view.state().applied_index, limit_warning(view)
             return _Scan(problems, alarms, is_partial, index, reused_ms, warning, failing.is_crowded)

@@ -118,6 +118,14 @@ def steps_of(view: View, key: bytes, periods: Periods, times_ms: Ints) -> Record
     return _figures(sums_by(times_ms.searchsorted(cells.time_ms, side="right") - 1, times_ms.size, cells))
 
 
+def longest_attempt_ms(view: View, namespace: str, handler: str) -> int:
+    """Returns about how long the handler's longest recorded attempt took, or 0."""
+    if (value := view.get(view.tables.handler_history, layout.FIGURES + layout.name_of(namespace, handler))) is None:
+        return 0
+    _, cells = layout.unpack_cells([value[layout.CELLS_AT :]], [layout.time_in(value)])
+    return layout.BOUNDS_MS[int(cells.field[cells.field < layout.BINS].max(initial=0))]
+
+
 def _decode(values: Sequence[bytes], periods: Periods) -> tuple[Ints, Cells]:
     parts = [value[layout.CELLS_AT :] for value in values]
     owners, cells = layout.unpack_cells(parts, [*map(layout.time_in, values)])

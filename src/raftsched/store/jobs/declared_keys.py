@@ -20,6 +20,8 @@ AWAITED_EXECUTIONS = b"P"
 RETIRING = b"L"
 # The prefix of all workflow operations, including retirements.
 OPERATIONS = b"W"
+# See `successors_of`.
+SUCCESSORS = b"H"
 
 
 def declaration(kind: int, namespace: str, name: str) -> bytes:
@@ -88,7 +90,7 @@ def successors_of(packed_job: bytes) -> bytes:
     These are the later jobs of the same name whose overlap policies count this job's executions as their own. Each
     row's key continues with a successor's key; its value is empty.
     """
-    return b"H" + packed_job
+    return SUCCESSORS + packed_job
 
 
 def retired_steps(key: bytes) -> bytes:

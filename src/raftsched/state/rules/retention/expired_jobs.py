@@ -9,10 +9,12 @@ run, because retention may have removed the failures of its upstreams by then.
 
 from itertools import islice
 
+from raftsched.model import levels
 from raftsched.model.dag import Rule, Verdict, evaluate_rule
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
 from raftsched.state.rules.executions.gaps import Gaps
+from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.jobs import declarations, operation_queue
 from raftsched.state.rules.occurrences import overlap_queue
 from raftsched.state.rules.retention import kept_children
@@ -100,11 +102,15 @@ class JobExaminer:
         cutoff = cutoff_for(context, packed_job, self._keep(job_row)) if job_row else 0
         since_ms = skips_since_ms(context, self._defaults, job_row, cutoff) if job_row else keys.MAX_MS
         is_upstream = job_row is not None and is_scheduled_upstream(context, packed_job, job_row)
+        blocked_ms = self._blocked_since_ms(job_row) if job_row else keys.MAX_MS
         gone: list[bytes] = []
         for key, value in islice(with_prefix(writer, table, packed_job), self._limit):
             last_ms = rows.SkippedRow.unpack(value).last_scheduled_for_ms
             if job_row is not None and last_ms >= since_ms:
                 expiry.check_job_at_age(context, packed_job, job_row, last_ms)
+                break
+            if job_row is not None and last_ms > blocked_ms:
+                expiry.check_job_at_age(context, packed_job, job_row, context.now_ms)
                 break
             if is_upstream and last_ms + UPSTREAM_SKIPS_KEPT_MS >= context.now_ms:
                 expiry.add_check(context, Timing.AT, last_ms + UPSTREAM_SKIPS_KEPT_MS + 1, Check.JOBS, [job])
@@ -119,6 +125,14 @@ class JobExaminer:
             expiry.check_now(context, Check.JOBS, [job])
         self._cost += len(gone)
         self._removed_ranges += len(gone)
+
+    def _blocked_since_ms(self, job_row: bytes) -> int:
+        """Returns when the job's newest execution fired, if that is unfinished. Later skips show whether it hangs."""
+        context = self._context
+        newest = context.executions.get(job_row[rows.JOB_LAST_EXECUTION])
+        if context.level < levels.KEPT_OVERLAP_SKIPS or newest is None or newest[rows.EXECUTION_STATUS] in IS_TERMINAL:
+            return keys.MAX_MS
+        return rows.number_at(newest, rows.EXECUTION_FIRED_MS)
 
     def _has_died(self, packed_job: bytes, job_row: bytes) -> bool:
         """Whether the job is dead and has reached its retention age. Adds a check if it is too young."""
