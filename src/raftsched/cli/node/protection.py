@@ -15,7 +15,6 @@ from raftsched.node.credentials.cluster_secret import NONE, read_secrets
 from raftsched.node.credentials.files import CredentialStatus
 from raftsched.node.own_ports import own_ports
 from raftsched.node.repair import STATE, open_state
-from raftsched.state.queries.cluster import access_mode
 from raftsched.v1 import cluster_pb2
 from raftsched.v1.access_pb2 import ACCESS_MODE_OPEN
 
@@ -53,5 +52,8 @@ def _stored_access_mode(data_dir: Path) -> int:
     """A node without a state counts as open, since it admits callers before it has learned its cluster's mode."""
     if not (data_dir / STATE / "data.mdb").exists():
         return ACCESS_MODE_OPEN
+    # Imported here because the command line's modules load without NumPy.
+    from raftsched.state.queries.cluster import access_mode
+
     with locked(data_dir), open_state(data_dir / STATE) as store, store.read() as view:
         return access_mode(view)
