@@ -23,8 +23,8 @@ _NEEDED = ("--overlap=queue", "--catch-up=all", "--at-most-once")
 
 
 def test_the_table_has_one_row_for_each_field_of_the_profile() -> None:
-    # No caller gives `counts_runs`.
-    stored = [*(setting.stored for setting in SETTINGS), "counts_runs"]
+    # No caller gives the last three.
+    stored = [*(setting.stored for setting in SETTINGS), "counts_runs", "takes_task_limits", "has_default_attempts"]
     assert sorted(stored) == sorted(command_pb2.Profile.DESCRIPTOR.fields_by_name)
 
 

@@ -57,7 +57,7 @@ def apply_default(profile: Profile, job: job_pb2.Job, *, is_frequent: bool) -> N
     A default that is spelled out counts as one, so a job that is read and saved again keeps its profile.
     """
     default = default_attempts(job, is_frequent=is_frequent)
-    if all(field.name in _OWN_PARTS for field, _ in job.retry.ListFields()):
+    if not _names_attempts_or_backoff(job.retry):
         for name, value in default._asdict().items():
             setattr(profile, name, value)
     elif default == _ONCE and not job.retry.max_attempts:
@@ -69,10 +69,15 @@ def apply_default(profile: Profile, job: job_pb2.Job, *, is_frequent: bool) -> N
 
 def has_default(job: job_pb2.Job, *, is_frequent: bool) -> bool:
     """Whether a stored job, whose message has every part of its policy, has the default attempts and backoff."""
-    retry, backoff = job.retry, 0 if job.retry.backoff == job_pb2.BACKOFF_EXPONENTIAL else job.retry.backoff
-    delays_ms = retry.initial_backoff.ToMilliseconds(), retry.max_backoff.ToMilliseconds()
-    stored = Attempts(retry.max_attempts, *delays_ms, retry.multiplier, retry.jitter, backoff)
-    return stored == default_attempts(job, is_frequent=is_frequent)
+    return _attempts_of(job.retry) == default_attempts(job, is_frequent=is_frequent)
+
+
+def reset_attempts(retry: job_pb2.RetryPolicy, attempts: int) -> None:
+    """Gives a stored policy the default's `attempts`. A backoff that had only come with its own attempts goes too."""
+    if _names_attempts_or_backoff(retry):
+        retry.max_attempts = attempts
+    if _attempts_of(retry) == Attempts(attempts):
+        reset_to_default(retry)
 
 
 def reset_to_default(retry: job_pb2.RetryPolicy) -> None:
@@ -80,3 +85,13 @@ def reset_to_default(retry: job_pb2.RetryPolicy) -> None:
     for field, _ in retry.ListFields():
         if field.name not in _OWN_PARTS:
             retry.ClearField(field.name)
+
+
+def _names_attempts_or_backoff(retry: job_pb2.RetryPolicy) -> bool:
+    return any(field.name not in _OWN_PARTS for field, _ in retry.ListFields())
+
+
+def _attempts_of(retry: job_pb2.RetryPolicy) -> Attempts:
+    delays_ms = retry.initial_backoff.ToMilliseconds(), retry.max_backoff.ToMilliseconds()
+    backoff = 0 if retry.backoff == job_pb2.BACKOFF_EXPONENTIAL else retry.backoff
+    return Attempts(retry.max_attempts, *delays_ms, retry.multiplier, retry.jitter, backoff)

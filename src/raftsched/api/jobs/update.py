@@ -106,7 +106,7 @@ def update_command(
         attempts = default_retry.default_attempts(wanted, is_frequent=is_frequent).max_attempts
         keeps_default = "retry" not in names and default_retry.has_default(stored, is_frequent=was_frequent)
         if resets_attempts:
-            wanted.retry.max_attempts = attempts
+            default_retry.reset_attempts(wanted.retry, attempts)
         elif keeps_default and attempts < stored.retry.max_attempts:
             # A job that now starts at most once, for example, must not keep ten attempts that nobody has asked for.
             default_retry.reset_to_default(wanted.retry)

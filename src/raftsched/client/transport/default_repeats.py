@@ -8,7 +8,7 @@ would have sent it, and the node compares the two as usual.
 
 import copy
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import replace
 from typing import TypeVar
 
@@ -22,6 +22,8 @@ from raftsched.v1 import job_pb2
 
 Request = TypeVar("Request")
 Response = TypeVar("Response")
+
+_PLAIN_ATTEMPTS = 3
 
 
 async def repeat_with_other_defaults(
@@ -37,6 +39,12 @@ async def repeat_with_other_defaults(
 
     `sources` has an item for each job of the request. `read` returns the stored job for a position among them.
     """
+    spelled_out = copy.deepcopy(request)
+    for job in jobs_of(spelled_out):
+        _spell_out(job)
+    if spelled_out != request:
+        with suppress(IdempotencyConflict):
+            return await send(spelled_out)
     positions = [at for at, source in enumerate(sources) if source != "own"]
     if not positions:
         raise conflict
@@ -57,6 +65,15 @@ async def repeat_with_other_defaults(
                 except IdempotencyConflict:
                     continue
     raise conflict
+
+
+def _spell_out(job: job_pb2.Job) -> None:
+    """Completes a policy that leaves its attempts open, as the SDK of the previous release does."""
+    if job.HasField("retry") and not job.retry.max_attempts:
+        if job.retry.HasField("initial_backoff"):
+            job.retry.max_attempts = _PLAIN_ATTEMPTS
+        else:
+            convert.set_retry(job.retry, RetryPolicy(_PLAIN_ATTEMPTS))
 
 
 async def _candidates(read: Callable[[], Awaitable[job_pb2.Job]]) -> AsyncGenerator[DefaultRetry, None]:

@@ -109,7 +109,15 @@ async def test_omitted_settings_return_to_their_defaults(sdk: Client) -> None:
     job = await sdk.create_spec(replace(NIGHTLY, queue="q", labels={"a": "b"}, retry=RetryPolicy(max_attempts=9)))
     await sdk.pause(job.id, note="incident")
     planned, made = await sdk.ensure_job(NIGHTLY, dry_run=True), await sdk.ensure_job(NIGHTLY)
-    assert differences(made) == {"queue": ("q", "default"), "labels.a": ("b", ""), "retry.max_attempts": ("9", "3")}
+    assert differences(made) == {
+        "queue": ("q", "default"),
+        "labels.a": ("b", ""),
+        "retry.max_attempts": ("9", "10"),
+        "retry.initial_backoff": ("1s", "2s"),
+        "retry.max_backoff": ("1h", "10m"),
+        "retry.multiplier": ("2.0", "4.0"),
+        "retry.jitter": ("", "0.25"),
+    }
     assert (planned.differences, planned.job.queue, made.job.queue) == (made.differences, "q", "default")
     assert (made.paused, made.job.state, made.job.pause_note) == (True, "PAUSED", "incident")
 

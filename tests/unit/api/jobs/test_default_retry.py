@@ -111,6 +111,7 @@ async def test_a_lease_says_which_limits_are_unnamed(
         ({}, {"retry": {"max_attempts": 4}}, replace(LONG_RETRY, max_attempts=4)),
         ({"retry": SHORT}, {"at_most_once": True}, SHORT),
         ({"retry": ONCE, "at_most_once": True}, {"at_most_once": False}, ONCE),
+        ({"retry": SHORT}, {"retry": {"max_attempts": None}}, LONG_RETRY),
         ({"retry": SHORT}, {"retry": None}, LONG_RETRY),
         ({"retry": ONCE, "cron": "* * * * *"}, {"retry": None}, SHORT),
         ({"retry": replace(LONG_RETRY, max_attempts=4)}, {"retry": {"max_attempts": None}}, LONG_RETRY),

@@ -62,7 +62,7 @@ def test_the_help_of_update_shows_no_defaults() -> None:
     assert not priority.show_default
     created = next(option for option in create.params if option.name == "max_attempts")
     assert isinstance(created, click.Option)
-    assert "[default: 3]" in (created.help or "")
+    assert "[default: 10" in (created.help or "")
 
 
 @pytest.mark.parametrize(

@@ -122,7 +122,7 @@ def test_an_update_keeps_the_rest_of_the_schedule_and_prints_the_changes(cli: Co
     assert changes("--cron", "0 10 * * *") == ["  schedule: 0 9 * * * (Europe/Berlin) -> 0 10 * * * (Europe/Berlin)"]
     assert changes("--tz", "Asia/Tokyo") == ["  schedule: 0 10 * * * (Europe/Berlin) -> 0 10 * * * (Asia/Tokyo)"]
     assert changes("--unset", "exclude") == ["  excluded: * * * * 0 -> none"]
-    assert changes("--max-attempts", "9") == ["  max attempts: 3 -> 9"]
+    assert changes("--max-attempts", "9") == ["  max attempts: 10 -> 9"]
     assert "is unchanged" in cli.text("job", "update", number, "--max-attempts", "9")
     changes("--cron", "@every 1h")
     assert [line.split(":")[0] for line in changes("--end", "2090-01-01T00:00", "--tz", "Asia/Tokyo")] == ["  end"]
