@@ -10,6 +10,7 @@ import django
 gc.set_threshold(20_000)
 
 SECRET_KEY = "only for tests"
+TIME_ZONE = "UTC"
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 INSTALLED_APPS = ["raftsched.django", "tests.shop", *(["django_tasks"] if django.VERSION < (6, 0) else [])]
 DATABASES = {alias: {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"} for alias in ("default", "archive")}

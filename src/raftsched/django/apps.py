@@ -4,7 +4,6 @@ import sys
 
 import django
 from django.apps import AppConfig, apps
-from django.core import checks
 from django.utils.module_loading import autodiscover_modules
 
 from raftsched.client.flows import transactions
@@ -13,7 +12,7 @@ from raftsched.client.transport.fork_support import turn_off_fork_support
 from raftsched.client.worker.internals import WorkerInternals
 from raftsched.django.application import app
 from raftsched.django.connections import ConnectionMiddleware
-from raftsched.django.schedules import check_time_zones, derived_application
+from raftsched.django.schedules import derived_application, time_zone_advice
 from raftsched.django.settings import setting_without, settings
 from raftsched.django.transactions import install
 
@@ -43,6 +42,7 @@ class RaftschedConfig(AppConfig):
         internals.join_framework(
             packages=tuple(config.name for config in apps.get_app_configs()),
             time_zone=chosen.time_zone.key if chosen.time_zone else "",
+            time_zone_advice=time_zone_advice(),
             setting_without=setting_without,
         )
         app.concurrency = chosen.concurrency
@@ -55,5 +55,4 @@ class RaftschedConfig(AppConfig):
             app.sender = TransactionSender()
             app.middleware(ConnectionMiddleware)
             app.on_process_start(django.setup)
-        checks.register(check_time_zones)
         autodiscover_modules(*chosen.modules)

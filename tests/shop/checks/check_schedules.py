@@ -6,11 +6,10 @@ from unittest import mock
 
 import pytest
 from django.apps import apps
-from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.test import SimpleTestCase, override_settings
 
-from raftsched.client import JobState, Worker
+from raftsched.client import InvalidField, JobState, Worker
 from raftsched.django import app
 from raftsched.django.settings import settings
 from raftsched.testing import LocalCluster
@@ -50,11 +49,20 @@ class Schedules(SimpleTestCase):
         assert self.deploy(APPLICATION="shop") == {}
 
     @override_settings(TIME_ZONE="Europe/Berlin")
-    def test_a_cron_counts_in_utc_with_a_warning_until_a_zone_is_chosen(self):
-        for keys, zone, warnings in (({}, "UTC", 1), ({"TIME_ZONE": "Europe/Berlin"}, "Europe/Berlin", 0)):
-            assert self.deploy("tests.shop.tasks.clean", **keys) == {"tests.shop.tasks.clean": zone}
-            with release("tests.shop.tasks.clean", **keys):
-                assert [one.id for one in checks.run_checks()].count("raftsched.W001") == warnings
+    def test_a_cron_is_refused_until_a_zone_is_chosen(self):
+        for zone in ("UTC", "Europe/Berlin"):
+            assert self.deploy("tests.shop.tasks.clean", TIME_ZONE=zone) == {"tests.shop.tasks.clean": zone}
+        refusal = r"has none: give it a time_zone, or set RAFTSCHED\['TIME_ZONE'\] to 'Europe/Berlin' or to 'UTC'"
+        # A module of models may declare its tasks before the app is ready.
+        with pytest.raises(InvalidField, match=refusal), release("early"):
+            pass
+        with release():
+            with pytest.raises(InvalidField, match=refusal):
+                app.task(name="late", cron="0 9 * * *")(lambda: None)
+            assert "late" not in app.tasks
+            with pytest.raises(InvalidField, match=refusal):
+                digest.recurring("ada", cron="0 9 * * *").schedule(1)
+            assert digest.recurring("ada", cron="0 9 * * *", time_zone="UTC").schedule(1).hour == 9
 
     @override_settings(TIME_ZONE="Europe/Berlin")
     def test_an_interval_in_a_cron_expression_needs_no_zone_and_gets_none(self):
@@ -63,7 +71,7 @@ class Schedules(SimpleTestCase):
             digest.recurring("ada", cron="rate(1 hour)").schedule(1)
         assert [job.every for job in self.cluster.jobs()] == [timedelta(hours=1)] * 2
         with release("poll", cron="@every 1h"):
-            assert "raftsched.W001" not in [one.id for one in checks.run_checks()]
+            assert app.tasks["poll"].schedule.time_zone == ""
 
     def test_an_invalid_key_is_named(self):
         for key, value in (("APPLICATION", "My Site"), ("TIME_ZONE", "Berlin"), ("TIME_ZONE", "Europe")):

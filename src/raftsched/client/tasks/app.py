@@ -123,6 +123,7 @@ class TaskApp(Origin):
                 raise InvalidField("a task has no self or cls: use a function, and send it an id", field="function")
             body, queue = Body(function, name or default_name(function)), settings.get("queue") or self._task_queue
             task: Task[..., Any] = Task(self, body, {**settings, "queue": queue})
+            self._with_time_zone(task.schedule)
             self._add_task(
                 body, queue, process=process, inline=inline, keep_success_output=keep_success_output, strict=strict
             )

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Protocol
 
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.errors import IdempotencyConflict, RaftschedError
+from raftsched.client.errors import IdempotencyConflict, InvalidField, RaftschedError
 from raftsched.client.internal.app_rpc import AppRpc
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages import convert
@@ -138,6 +138,8 @@ class Origin(Connected):
     sender: Sender = DirectSender()
     # The time zone of a `cron` that names none, which a framework integration may set. Empty means UTC.
     _time_zone = ""
+    # If it is not empty, such a `cron` is refused with this advice instead.
+    _time_zone_advice = ""
     # The policies of tasks without one. Tasks look them up at each use, because a framework integration may set them
     # after tasks have been defined.
     _default_retry = DefaultRetry()
@@ -145,6 +147,8 @@ class Origin(Connected):
     def _with_time_zone(self, schedule: JobSpec | None) -> JobSpec | None:
         if schedule is None or not lacks_time_zone(schedule):
             return schedule
+        if self._time_zone_advice:
+            raise InvalidField(f"the cron of {schedule.handler} has none: {self._time_zone_advice}", field="time_zone")
         return replace(schedule, time_zone=self._time_zone)
 
     def _releasable_id(self, sender: Sender | None = None) -> str | None:

@@ -63,15 +63,18 @@ class WorkerInternals:
         return self._worker._default_retry.usual
 
     def join_framework(
-        self, *, packages: tuple[str, ...], time_zone: str, setting_without: Callable[[str], str]
+        self, *, packages: tuple[str, ...], time_zone: str, time_zone_advice: str, setting_without: Callable[[str], str]
     ) -> None:
-        """Takes a framework's settings.
+        """Takes a framework's settings. Raises InvalidField for a task whose `cron` lacks a time zone that it needs.
 
         Args:
             packages: The application's packages, including those without tasks.
             time_zone: The time zone of a `cron` that names none. Empty means UTC.
+            time_zone_advice: If it is not empty, such a `cron` is refused with this advice instead.
             setting_without: Implements the method of the same name.
         """
         self._worker._packages = packages
-        self._worker._time_zone = time_zone
+        self._worker._time_zone, self._worker._time_zone_advice = time_zone, time_zone_advice
         self._worker._setting_without = setting_without
+        for task in self._worker.tasks.values():
+            self._worker._with_time_zone(task.schedule)
