@@ -26,7 +26,7 @@ _OF_JOB: dict[str, Callable[[World, Job], bool]] = {
     "UPSTREAM_FAILED": lambda _, job: _may_lack_upstream(job),
     "NOT_NEEDED": lambda _, job: job.is_error_step and (bool(job.skipped) or _may_lack_upstream(job)),
     "OVERLAP": lambda _, job: bool(job.skipped) or job.has_backlog,
-    "CATCHING_UP": lambda _, job: job.is_backfilling,
+    "CATCHING_UP": lambda world, job: job.is_backfilling or world.model.waits_its_turn(job),
     "LIMIT_FULL": lambda world, job: job in world.model.due() and is_tenant_full(job.spec, world.model.running()),
     "CONCURRENCY_KEY_TAKEN": lambda world, job: (
         job in world.model.due() and is_key_taken(job.spec, world.model.running())

@@ -363,9 +363,12 @@ class Deployments(Model):
             job.queued = [one for one in job.queued if all(one is not other for other, _ in passed)]
             self.drop_queued(job)
             for successor in successors:
-                successor.next_ms, successor.paused_ms = job.next_ms, job.paused_ms
-            if successors:
-                job.next_ms = None
+                successor.paused_ms = job.paused_ms
+        # A job that is not paused has due ticks left only if they wait their turn.
+        if successors and (job.is_paused or (job.next_ms is not None and job.next_ms <= self.now_ms)):
+            for successor in successors:
+                successor.next_ms = job.next_ms
+            job.next_ms = None
 
     def _hand_over_occurrences(self, job: Job, successor: Job) -> None:
         """Passes unstarted occurrences to the successor.

@@ -145,8 +145,8 @@ RECLAIM_PHASE, RECLAIM_KEY = 0, slice(1, None)
 # * EXTRA_FAILURES_IN_A_ROW: the number of dead letters since the last success, u32.
 # * EXTRA_LAST_TRIGGER: the scheduled_for_ms of the newest triggered execution, u64.
 # * EXTRA_PACED: the due_ms of the job's row in the due index, u64, if the job is catching up on missed ticks,
-#   and its least interval between two such runs has postponed that row. Also for a job with a key that has kept its
-#   position there; see state/rules/job_keys/replacing.py.
+#   and its least interval between two such runs, or an unfinished run, has postponed that row. Also for a job with a
+#   key that has kept its position there; see state/rules/job_keys/replacing.py.
 # * EXTRA_COMPLETED_PAUSE: paused_ms u64 of a pause that stops the overlap queue and backfill of a COMPLETED job.
 #   A named schedule that has fired for its single date may have it too.
 # * EXTRA_WORKFLOW: the workflow of which the job is a step, u64.

@@ -227,6 +227,9 @@ def _waiting(ctx: ExplainContext, job: JobRecord, name: str) -> list[Explanation
         backlog = make_explanation("FIRE_BACKLOG", summary, "" if blocked else remedy, "schedule load")
         return circuits_first([*blocked, backlog, *ejections_of_profile(ctx, ctx.profile(job.row.profile))])
     delayed = f"its run of {ctx.at(tick_ms)} until {ctx.ahead(due_ms)}"
+    if paced_ms and job.schedule and not job.profile.catch_up_interval_ms:
+        summary = f"{name} is catching up in turn: its run of {ctx.at(tick_ms)} waits for an earlier run to end"
+        return [make_explanation("CATCHING_UP", summary, "wait, or cancel the earlier run")]
     if paced_ms:
         summary = f"{name} is catching up step by step, which delays {delayed}"
         return [

@@ -52,6 +52,7 @@ class Traits:
     has_key: bool
     skips_overlap: bool
     fires_latest_only: bool
+    runs_missed_ticks: bool
     fires_in_batches: bool
     catch_up_interval_ms: int
 

@@ -62,6 +62,8 @@ class Profile:
     has_key: bool
     skips_overlap: bool
     fires_latest_only: bool
+    # Whether the catch-up policy runs more missed ticks than the latest.
+    runs_missed_ticks: bool
     catch_up_interval_ms: int
     # A value of raftsched.v1.OverlapPolicy, and the most occurrences that may be queued or unfinished (0: any number).
     overlap: int
@@ -170,6 +172,7 @@ def _derive_settings(serialized: bytes) -> tuple[Any, ...]:
         "has_key": message.has_key,
         "skips_overlap": overlap == job_pb2.OVERLAP_POLICY_SKIP,
         "fires_latest_only": message.catch_up == job_pb2.CATCH_UP_POLICY_LATEST and not message.catch_up_window_ms,
+        "runs_missed_ticks": message.catch_up == job_pb2.CATCH_UP_POLICY_ALL and message.catch_up_limit != 1,
         "catch_up_interval_ms": message.catch_up_interval_ms,
         "overlap": overlap,
         "overlap_limit": limit or (OVERLAP_QUEUE_DEFAULT if overlap == job_pb2.OVERLAP_POLICY_QUEUE else 0),

@@ -13,7 +13,8 @@ def key_of(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bytes:
     """Returns the due key of a waiting job.
 
     The due time is normally the scheduled time plus jitter. A job that catches up on missed ticks with a
-    `catch_up_interval` has a later time stored instead, which spaces those ticks out.
+    `catch_up_interval` has a later time stored instead, which spaces those ticks out. So has a job whose
+    missed tick waits its turn (occurrences/turns.py).
     """
     job = keys.unpack_id(packed_job)
     paced = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_PACED))

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from raftsched.model import levels
 from raftsched.model.limits import MISSED_AFTER_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
@@ -113,6 +114,8 @@ class FirePlan:
             is_paced &= self.recurs & (self._having(lambda traits: traits.jitter_ms > 0) | (self.jitter_ms != 0))
             jobs = self._heads.ids[is_paced].tolist()
             self.jitter_ms[is_paced] = [*map(Profile.jitter_of, self._settings(is_paced), jobs)]
+        if context.level >= levels.MISSED_TICKS_IN_TURN and any(one.runs_missed_ticks for one in self._profiles.counts):
+            self._find_turns()
         # It is also wrong if a negative due time was raised to 0.
         self.fires_singly |= self.recurs & (self.due_ms == 0)
         ticking = self.recurs & ~self.fires_singly
@@ -138,6 +141,16 @@ class FirePlan:
         self.fires_singly |= ticking & self.needs_tracking & is_irregular
         if np.count_nonzero(late := ticking & is_irregular & ~self.fires_singly):
             self._catch_up(late)
+
+    def _find_turns(self) -> None:
+        """Sets `fires_singly` for the jobs whose tick has waited its turn, or may have to; see occurrences/turns.py."""
+        chosen, own_ms = self.recurs & self._having(lambda traits: traits.runs_missed_ticks), self.fire_ms.copy()
+        if np.count_nonzero(jittered := chosen & self._having(lambda traits: traits.jitter_ms > 0)):
+            jobs, ticks_ms = self._heads.ids[jittered].tolist(), self.fire_ms[jittered].tolist()
+            own_ms[jittered] = [*map(Profile.due_ms, self._settings(jittered), jobs, ticks_ms)]
+        has_waited = (own_ms != self.due_ms) & self._having(lambda traits: not traits.catch_up_interval_ms)
+        may_wait = self.is_skipped & ~self._expired & (self._context.now_ms - own_ms > MISSED_AFTER_MS)
+        self.fires_singly |= chosen & (has_waited | may_wait)
 
     def _run_in_turn(self, late: Mask) -> None:
         """Sets `runs_in_turn` for those of the late jobs whose catch-up policy skips no tick."""

@@ -122,7 +122,9 @@ def _fire_tick(
     last_ms = plan.latest_ms
     if plan.fire_ms is not None:
         fire_ms = start_deadline.skip_expired_ticks(context, profile, timetable, packed_job, plan.fire_ms, last_ms)
-        job_row, last_ms = _start(context, profile, timetable, packed_job, job_row, fire_ms, plan.latest_ms)
+        if (handled := _start(context, profile, timetable, packed_job, job_row, fire_ms, plan.latest_ms)) is None:
+            return
+        job_row, last_ms = handled
         if _has_reached_max_runs(context, profile, packed_job):
             completion.complete(context, packed_job, rows.changed_job(job_row, scheduled_for_ms=fire_ms))
             return
@@ -137,16 +139,19 @@ def _start(
     job_row: bytes,
     fire_ms: int,
     latest_ms: int,
-) -> tuple[bytes, int]:
+) -> tuple[bytes, int] | None:
     """Starts the occurrence for the tick `fire_ms`, or records it as skipped.
 
     Returns the job's row and the last tick that was handled, which may be as late as `latest_ms`, the latest due tick.
+    Returns None if the tick waits its turn.
     """
     if ran_ahead.has_run(context, packed_job, fire_ms):
         return job_row, fire_ms
     if start_deadline.has_passed(context, profile, fire_ms, OF_SCHEDULE):
         start_deadline.skip_unfired(context, packed_job, job_row, fire_ms, OF_SCHEDULE)
         return job_row, fire_ms
+    if overlap.wait_for_turn(context, packed_job, job_row, fire_ms):
+        return None
     started = overlap.start(context, packed_job, job_row, fire_ms, OF_SCHEDULE)
     if started.skipped and latest_ms > fire_ms and not profile.message.catch_up_interval_ms:
         # The remaining due ticks would fire in this same instant and overlap too, so they are skipped as one range.

@@ -7,6 +7,8 @@ children/orphans.py.
 
 A replay is never skipped or queued, and counts as unfinished for later occurrences. REPLACE does not
 cancel it, and any new execution may have to wait before it is ready; see deferral.py.
+
+A missed tick may wait its turn instead of being skipped or cancelling a run; see turns.py.
 """
 
 from dataclasses import dataclass
@@ -20,7 +22,7 @@ from raftsched.state.rules.executions import payload_types, standings, unfinishe
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.jobs import completed_pause
-from raftsched.state.rules.occurrences import deferral, overlap_queue, predecessor_runs, skipped, start_deadline
+from raftsched.state.rules.occurrences import deferral, overlap_queue, predecessor_runs, skipped, start_deadline, turns
 from raftsched.state.rules.occurrences.spawn import spawn
 from raftsched.store import keys, rows
 from raftsched.store.executions import families, family_walks, orphan_rows, signal_rows
@@ -129,11 +131,30 @@ def would_interfere(context: ApplyContext, packed_job: bytes, job_row: bytes) ->
     return is_refused(context, packed_job, job_row) or (policy in (_QUEUE, _REPLACE) and _is_busy(context, packed_job))
 
 
+def wait_for_turn(context: ApplyContext, packed_job: bytes, job_row: bytes, tick_ms: int) -> bool:
+    """Makes a job that is being fired wait at this tick if turns.py says so, and returns whether it waits."""
+    settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
+    if not turns.applies(context, settings, packed_job, tick_ms):
+        return False
+    if not (
+        _is_busy(context, packed_job) if settings.overlap == _REPLACE else is_refused(context, packed_job, job_row)
+    ):
+        return False
+    is_untracked = settings.skips_overlap and packed_job not in context.tracked
+    if is_untracked and _is_unfinished(context, job_row[rows.JOB_LAST_EXECUTION]):
+        # Only the executions of a tracked job reach `continue_if_idle`.
+        track(context, packed_job, job_row)
+    turns.wait(context, settings, packed_job, job_row, tick_ms)
+    return True
+
+
 def start_next_queued(context: ApplyContext, packed_job: bytes) -> None:
     """Starts the first occurrence of the job's overlap queue, unless the job is paused or has an unfinished execution.
 
-    Queued occurrences that have missed their start deadline are recorded as skipped, and the next is tried.
+    Queued occurrences that have missed their start deadline are recorded as skipped, and the next is tried. A missed
+    tick that waits its turn is woken in any case.
     """
+    turns.wake(context, packed_job)
     if _is_busy(context, packed_job):
         return
     job_row = job_table.get(context.writer, packed_job)
@@ -255,7 +276,9 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
 def continue_if_idle(context: ApplyContext, packed_job: bytes) -> None:
     """Ends the tracking of a job that has no work left, and starts its next queued occurrence."""
     deferral.recheck(context, packed_job)
-    if not (unfinished.of_job(context, packed_job, 1) or unfinished.has_orphans(context, packed_job)):
+    if unfinished.of_job(context, packed_job, 1) or unfinished.has_orphans(context, packed_job):
+        turns.wake(context, packed_job)
+    else:
         unfinished.untrack(context, packed_job)
         start_next_queued(context, packed_job)
 

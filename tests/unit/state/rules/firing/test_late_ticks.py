@@ -83,11 +83,17 @@ def test_only_a_job_that_skips_a_range_fires_singly_and_only_once(
 def test_jobs_that_stay_late_by_less_than_a_tick_never_fire_singly(
     node: Node, fired_singly: Counter[int], overlap: Settings
 ) -> None:
+    runs_all: list[int] = []
     for parts in product(POLICIES, WINDOWS, [*DEADLINES, {"start_deadline_ms": 1_000}]):
-        node.create(**merged(parts), **overlap, every_ms=2_000)
+        jobs = node.create(**merged(parts), **overlap, every_ms=2_000)
+        runs_all += jobs if parts[0].items() >= ALL.items() else []
     node.advance(1_500)
+    session = node.open_session(ttl_ms=3_600_000)
     for _ in range(3):
         assert node.want(Fired, command_pb2.Fire(shards=ALL_SHARDS, limit=1_000)).count == 72
+        # A missed tick that waits its turn fires singly, so the runs of such jobs end in time.
+        leased = node.lease(session)
+        node.ack(leased.token, [one for one in leased.executions if node.execution(one).job in runs_all])
         node.advance(2_000)
     assert not fired_singly
 

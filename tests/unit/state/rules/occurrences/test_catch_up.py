@@ -135,7 +135,7 @@ def test_missed_ticks_fire_at_a_pace(node: Node, *, cron: bool) -> None:
 
 
 @pytest.mark.parametrize("cron", [False, True])
-def test_a_slow_paced_run_skips_only_the_ticks_that_fire_while_it_runs(node: Node, *, cron: bool) -> None:
+def test_a_slow_paced_run_delays_the_ticks_that_fire_while_it_runs(node: Node, *, cron: bool) -> None:
     job = make(node, cron=cron, catch_up=ALL, catch_up_interval_ms=10_000)
     session = node.open_session(ttl_ms=HOUR_MS)
     node.now_ms = minute(8)
@@ -145,7 +145,7 @@ def test_a_slow_paced_run_skips_only_the_ticks_that_fire_while_it_runs(node: Nod
             leased = node.lease(session)
             node.ack(leased.token, leased.executions)
         node.advance(10_000)
-    assert (ran(node, job), skips(node, job)) == ([1, 2, 5, 6, 7, 8], [(3, 4, 2, OVERLAP)])
+    assert (ran(node, job), skips(node, job)) == ([1, 2, 3, 4, 5, 6], [])
 
 
 def test_a_paced_job_whose_tick_is_barely_on_time_waits_for_its_next_tick(node: Node) -> None:
@@ -178,13 +178,14 @@ def test_a_paced_job_is_on_time_again_once_it_has_caught_up(node: Node) -> None:
     assert node.table("extras") == []
 
 
-def test_a_busy_skip_job_skips_all_missed_ticks_at_once(node: Node) -> None:
+def test_a_busy_skip_job_waits_at_its_first_missed_tick(node: Node) -> None:
     job = make(node, cron=False, catch_up=ALL)
     node.now_ms = minute(1)
     node.fire()
     node.now_ms = minute(5_000)
     assert fire_all(node) <= 2
-    assert (ran(node, job), skips(node, job)) == ([1], [(2, 5_000, 4_999, OVERLAP)])
+    assert (ran(node, job), skips(node, job)) == ([1], [])
+    assert node.job(job).scheduled_for_ms == minute(2)
 
 
 def test_an_exhausted_tick_table_fires_nothing_until_it_is_extended(node: Node) -> None:
@@ -230,10 +231,8 @@ def test_all_catches_up_with_a_bounded_number_after_ten_years(node: Node) -> Non
     node.now_ms = minute(minutes)
     assert fire_all(node) < 20
     first = minutes - CATCH_UP_MAX + 1
-    assert skips(node, job) == [
-        (1, first - 1, first - 1, CATCH_UP),
-        (first + 11, minutes, CATCH_UP_MAX - 11, OVERLAP),
-    ]
+    assert skips(node, job) == [(1, first - 1, first - 1, CATCH_UP)]
+    assert node.job(job).scheduled_for_ms == minute(first + 11)
     assert ran(node, job) == [first]
 
 
@@ -380,7 +379,7 @@ def test_ticks_that_the_table_omits_after_an_outage_are_recorded_too(node: Node,
 def test_a_tick_before_the_omitted_ticks_is_not_among_the_latest(node: Node) -> None:
     """The leader keeps the CATCH_UP_MAX latest ticks, but a job with jitter lags some minutes behind them."""
     job = make(node, cron=True, ticks=64, catch_up=ALL, jitter_ms=30 * MINUTE_MS)
-    # The trigger stays unfinished, so the overlap policy skips all ticks.
+    # The trigger stays unfinished, so the first tick that may run waits its turn.
     node.do(command_pb2.TriggerJob(job=job))
     minutes = CATCH_UP_MAX + 5_000
     node.now_ms = minute(minutes)
@@ -388,11 +387,8 @@ def test_a_tick_before_the_omitted_ticks_is_not_among_the_latest(node: Node) -> 
     kept = minutely(CATCH_UP_MAX + 64, first=5_001)
     node.do(command_pb2.ExtendTicks(schedule=1, after_ms=minute(64), ticks_ms=kept, omitted=5_000 - 64))
     fire_all(node)
-    next_minute = (node.job(job).scheduled_for_ms - START_MS) // MINUTE_MS
-    assert skips(node, job) == [
-        (1, 5_000, 5_000, CATCH_UP),
-        (5_001, next_minute - 1, next_minute - 5_001, OVERLAP),
-    ]
+    assert skips(node, job) == [(1, 5_000, 5_000, CATCH_UP)]
+    assert node.job(job).scheduled_for_ms == minute(5_001)
 
 
 def test_ticks_trimmed_during_a_pause_are_recorded_as_paused(node: Node) -> None:

@@ -124,8 +124,7 @@ def test_a_queue_is_limited_to_a_hundred_occurrences_by_default(node: Node) -> N
     for _ in range(110):
         node.fire()
     assert len(waiting(node, job)) == 100
-    assert node.skipped(job) == [(START_MS + 101 * MINUTE_MS, START_MS + 150 * MINUTE_MS, 50, OVERLAP)]
-    assert node.job(job).scheduled_for_ms == START_MS + 151 * MINUTE_MS
+    assert (node.skipped(job), node.job(job).scheduled_for_ms) == ([], START_MS + 101 * MINUTE_MS)
 
 
 def test_replace_revokes_a_running_execution_and_notifies_its_worker(node: Node) -> None:
