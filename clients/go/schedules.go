@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"google.golang.org/protobuf/proto"
 
@@ -19,6 +20,12 @@ import (
 const maxBatchChanges, maxBatchBytes = 5_000, 3 << 20
 
 var changeField = regexp.MustCompile(`^changes\[(\d+)\](\.save)?`)
+
+// runningKey is the key of the [Execution] in a handler's context.
+type runningKey struct{}
+
+// hasWorker means that a call without a handler's context may still come from a handler.
+var hasWorker atomic.Bool
 
 // A Schedule describes a named schedule: a job with the name "HANDLER@NAME", which an application saves and removes by
 // NAME. [Task.Recurring] makes one.
@@ -41,7 +48,8 @@ func (s Schedule) Paused(paused bool) Schedule {
 }
 
 // Schedule creates a named schedule, or makes the stored one equal to it. The result says whether it existed, and has
-// its next run, which is nil if there is none. A repeat without a difference changes nothing.
+// its next run, which is nil if there is none. A repeat without a difference changes nothing. In a handler, pass
+// the handler's context: a run's save is ignored if somebody else has removed its schedule.
 func (c *Client) Schedule(ctx context.Context, schedule Schedule) (*pb.ScheduleResult, error) {
 	request, err := schedule.request()
 	if err != nil {
@@ -80,7 +88,7 @@ func (c *Client) ScheduleMany(ctx context.Context, schedules ...Schedule) ([]*pb
 	}
 	var results []*pb.ScheduleResult
 	for _, batch := range batches {
-		response, err := pb.NewJobServiceClient(c).ChangeSchedules(ctx, batch)
+		response, err := c.changeSchedules(ctx, batch)
 		if err != nil {
 			if id != nil && errors.As(err, &failure) {
 				failure.RequestID = *id
@@ -174,11 +182,36 @@ func changeRequest(create *pb.CreateJobRequest, change *pb.ScheduleChange) *pb.C
 }
 
 func (c *Client) changeSchedule(ctx context.Context, request *pb.ChangeSchedulesRequest) (*pb.ScheduleResult, error) {
-	response, err := pb.NewJobServiceClient(c).ChangeSchedules(ctx, request)
+	response, err := c.changeSchedules(ctx, request)
 	if err != nil {
 		return nil, scheduleError(err, func(int) string { return "job" })
 	}
 	return response.Results[0], nil
+}
+
+// changeSchedules tells the cluster which execution makes the changes, and sends them.
+func (c *Client) changeSchedules(ctx context.Context, request *pb.ChangeSchedulesRequest) (*pb.ChangeSchedulesResponse, error) {
+	running, _ := ctx.Value(runningKey{}).(*Execution)
+	for _, change := range request.Changes {
+		isDate := change.GetSave().GetRunAt() != nil
+		if running != nil && (isDate || running.Handler == change.Handler) {
+			change.SavedByExecutionId = &running.ID
+		} else if isDate && !hasWorker.Load() {
+			change.SavedByExecutionId = proto.Uint64(0)
+		}
+	}
+	response, err := pb.NewJobServiceClient(c).ChangeSchedules(ctx, request)
+	var failure *Error
+	if !errors.As(err, &failure) || failure.Reason != ErrInvalidField || !strings.HasSuffix(failure.Field, ".saved_by_execution_id") {
+		return response, err
+	}
+	// A node of the previous release takes an author only with a single date.
+	for _, change := range request.Changes {
+		if change.GetSave().GetRunAt() == nil {
+			change.SavedByExecutionId = nil
+		}
+	}
+	return pb.NewJobServiceClient(c).ChangeSchedules(ctx, request)
 }
 
 // scheduleError replaces "changes[at]" by place(at) in the error's field.

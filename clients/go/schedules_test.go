@@ -73,3 +73,14 @@ func TestThePagesOfARemovalShareOneRequestID(t *testing.T) {
 	equal(t, must(sample.UnscheduleAll(t.Context(), client, "user-7/")), 4)
 	equal(t, (<-requests).GetRequestId(), (<-requests).GetRequestId())
 }
+
+func TestAChangeNamesTheRunOfItsContext(t *testing.T) {
+	client, requests := newPagingNode(t)
+	date, series := sample.Recurring("a", "", At(time.Now())), sample.Recurring("a", "", Every(time.Hour))
+	for handler, want := range map[string][]uint64{sample.name: {7, 7}, "other": {7, 0}} {
+		ctx := context.WithValue(t.Context(), runningKey{}, &Execution{ID: 7, Handler: handler})
+		must(client.ScheduleMany(ctx, date, series))
+		changes := (<-requests).Changes
+		equal(t, []uint64{changes[0].GetSavedByExecutionId(), changes[1].GetSavedByExecutionId()}, want)
+	}
+}

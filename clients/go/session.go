@@ -86,6 +86,7 @@ func newSession(ctx context.Context, settings Worker, client *Client) *session {
 }
 
 func (s *session) serve(ctx context.Context) error {
+	hasWorker.Store(true)
 	connected, disconnect := context.WithCancel(s.base)
 	var connections sync.WaitGroup
 	for _, address := range s.client.config.Nodes {

@@ -188,12 +188,12 @@ export class Client extends Channels {
     task: Task<P>,
     name: string,
     payload: Fixed<P>,
-    options: named.ScheduleOptions & ChangeOptions,
+    options: named.ScheduleOptions & ChangeOptions & named.Author,
   ): Promise<named.SavedSchedule> {
     checkType("options", options, "an object");
-    const { requestId, signal, timeoutMs, paused, ...settings } = options;
+    const { requestId, signal, timeoutMs, executionId, paused, ...settings } = options;
     const { namespace, change } = named.saveOf(name, task.handler, scheduleOptionsOf(task, payload, settings), paused);
-    return named.saved(await named.change(this, task, change, { namespace, requestId, signal, timeoutMs }));
+    return named.saved(await named.change(this, task, change, { namespace, requestId, signal, timeoutMs, executionId }));
   }
 
   /**
@@ -203,7 +203,7 @@ export class Client extends Channels {
   async scheduleMany<P>(
     task: Task<P>,
     schedules: readonly named.NewSchedule<Fixed<P>>[],
-    options: ChangeOptions = {},
+    options: ChangeOptions & named.Author = {},
   ): Promise<named.SavedSchedule[]> {
     checkType("schedules", schedules, "a list");
     const batches = named.split(schedules, ({ name, payload, paused, ...settings }) =>
@@ -213,12 +213,12 @@ export class Client extends Channels {
   }
 
   /** Removes a named schedule and its dead letters, and returns whether it existed. A running attempt finishes. */
-  async unschedule(task: Task<unknown> | string, name: string, options: NameOptions = {}): Promise<boolean> {
+  async unschedule(task: Task<unknown> | string, name: string, options: NameOptions & named.Author = {}): Promise<boolean> {
     return (await named.change(this, task, { name, action: { case: "remove", value: true } }, options)).existed;
   }
 
   /** Removes the schedules whose names begin with `prefix`, which must end in "/", and returns their number. */
-  async unscheduleAll(task: Task<unknown> | string, prefix: string, options: NameOptions = {}): Promise<number> {
+  async unscheduleAll(task: Task<unknown> | string, prefix: string, options: NameOptions & named.Author = {}): Promise<number> {
     checkType("prefix", prefix, "a string");
     if (!prefix.endsWith("/")) throw invalid("prefix", 'must end in "/", so that "7/" does not match "70/"');
     return await this.requestIds.during(async (nextId) => {

@@ -15,6 +15,7 @@ const TYPES = {
   "a list of classes": (value: unknown) => Array.isArray(value) && value.every((one) => one?.prototype),
   "a list": Array.isArray,
   "a number": (value: unknown) => typeof value === "number",
+  "a bigint": (value: unknown) => typeof value === "bigint",
   "a boolean": (value: unknown) => typeof value === "boolean",
   "a function": (value: unknown) => typeof value === "function",
   "an object": isObject,

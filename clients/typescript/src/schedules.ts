@@ -4,9 +4,9 @@ import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { timestampDate } from "@bufbuild/protobuf/wkt";
 import type { CallOptions, Channels } from "./channels.js";
 import { invalid, RaftschedError } from "./errors.js";
-import { JobService, ScheduleChangeSchema, type ScheduleResult } from "./gen/raftsched/v1/job_pb.js";
+import { type ChangeSchedulesResponse, JobService, ScheduleChangeSchema, type ScheduleResult } from "./gen/raftsched/v1/job_pb.js";
 import { type JobOptions, jobOf } from "./job-options.js";
-import { checkMessage } from "./options.js";
+import { checkMessage, checkType } from "./options.js";
 import type { SendOptions, Task } from "./task.js";
 
 /** The settings of a named schedule, which needs `cron`, `everyMs` or `runAt`. */
@@ -23,7 +23,23 @@ export type SavedSchedule = { existed: boolean; jobId: bigint; nextRun?: Date };
 
 type Change = Exclude<MessageInitShape<typeof ScheduleChangeSchema>, { $typeName: string }>;
 type Batch = { namespace?: string; changes: Change[] };
-type Options = CallOptions & { requestId?: string };
+type Options = CallOptions & Author & { requestId?: string };
+
+/** Tells the cluster which run changes a schedule. */
+export interface Author {
+  /**
+   * In a handler, pass `execution.id`: a run's save is ignored if somebody else has removed its schedule. 0n means that
+   * no handler makes the call.
+   */
+  executionId?: bigint;
+}
+
+/** Whether a call that names no execution may still come from a handler. */
+let hasWorker = false;
+
+export function noteWorker(): void {
+  hasWorker = true;
+}
 
 const [MAX_BATCH_CHANGES, MAX_BATCH_BYTES] = [5_000, 3 << 20];
 /** The options of a task that apply only to its sends. */
@@ -53,7 +69,7 @@ export async function change(
 ): Promise<ScheduleResult> {
   const { handler, namespace } = ownerOf(task, given);
   const request = { namespace, requestId, changes: [{ ...fields, handler }] };
-  const call = client.call(JobService.method.changeSchedules, request, options);
+  const call = send(client, request, options);
   return (await call.catch((error) => explain(error, () => "job"))).results[0] as ScheduleResult;
 }
 
@@ -82,13 +98,35 @@ export async function saveBatches(client: Channels, batches: Batch[], { requestI
   const results: SavedSchedule[] = [];
   for (const batch of batches) {
     const request = { ...batch, requestId: requestId && `${requestId}/${results.length}` };
-    const response = await client.call(JobService.method.changeSchedules, request, options).catch((error) => {
+    const response = await send(client, request, options).catch((error) => {
       if (requestId && error instanceof RaftschedError) error.requestId = requestId;
       return explain(error, (at) => `changes[${results.length + at}]`);
     });
     results.push(...response.results.map(saved));
   }
   return results;
+}
+
+async function send(
+  client: Channels,
+  request: Batch & { requestId?: string },
+  { executionId, ...options }: CallOptions & Author,
+): Promise<ChangeSchedulesResponse> {
+  if (executionId !== undefined) checkType("executionId", executionId, "a bigint");
+  const ofDates = executionId ?? (hasWorker ? undefined : 0n);
+  const call = (ofOthers?: bigint) => {
+    const changes = request.changes.map((one) => {
+      const isDate = one.action?.case === "save" && one.action.value?.schedule?.case === "runAt";
+      return { ...one, savedByExecutionId: isDate ? ofDates : ofOthers };
+    });
+    return client.call(JobService.method.changeSchedules, { ...request, changes }, options);
+  };
+  return await call(executionId).catch((error) => {
+    const isInvalid = error instanceof RaftschedError && error.reason === "INVALID_FIELD";
+    if (!(isInvalid && error.field?.endsWith(".saved_by_execution_id"))) throw error;
+    // A node of the previous release takes an author only with a single date.
+    return call();
+  });
 }
 
 /** Throws the error. In its field, `place(at)` replaces "changes[at]". */

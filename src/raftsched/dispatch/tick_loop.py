@@ -16,7 +16,7 @@ from raftsched.dispatch.ports import MachineViews, Submit
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS, MINUTE_MS, SECOND_MS
-from raftsched.model.recurrence import CronSchedule
+from raftsched.model.recurrence import CronSchedule, start_offset_s
 from raftsched.model.schedule import EXTEND_TICKS, MIN_TICKS, TickBatch, more_ticks
 from raftsched.model.tick_range import TickRange
 from raftsched.model.zones import TZDATA, ZoneData
@@ -153,6 +153,8 @@ class TickLoop:
             return
         schedule, version = cron_schedule(need.schedule, self._machine.find_calendar)
         rules = tick_rules(schedule, version, self._zones)
+        if (offset_s := start_offset_s(need.schedule)) is not None:
+            rules.start_offset_s = offset_s
         before = meta_rows.TickTableRow(need.rules.is_final, rules.calendars_version, rules.time_zone_database)
         # A clock rewind may leave a table empty. Its ticks then start at the time to which the clock was set back.
         after_ms = need.last_tick_ms or self._machine.rewind.to_ms

@@ -49,19 +49,19 @@ def translate_dialect(expression: str) -> str:
     return text
 
 
-def weekday_warning(expression: str) -> str | None:
-    """Returns a warning if a valid expression may number its weekdays as Quartz does (1 = Sunday), else None.
+def weekday_ambiguity(expression: str) -> str:
+    """Returns the reason to refuse an expression that may number its weekdays as Quartz does (1 = Sunday), else "".
 
     Spring and Kubernetes allow `?` too but number weekdays as cron does, so a `?` alone does not identify Quartz.
     """
     fields = expression.split()
     if len(fields) not in (5, 6) or fields[-3] != "?" or not _could_count_from_one(fields[-1]):
-        return None
-    weekdays = fields[-1]
-    return (
-        f"day of week `{weekdays}` means {_named(weekdays, sunday=0)} here, where 0 is Sunday. Quartz and AWS count "
-        f"from 1 = Sunday: if the expression comes from there, write {_named(weekdays, sunday=1)}"
-    )
+        return ""
+    return f"day of week `{fields[-1]}` is ambiguous after a `?`: {_both_readings(fields[-1])}"
+
+
+def _both_readings(weekdays: str) -> str:
+    return f"write {_named(weekdays, sunday=0)} if 0 is Sunday, or {_named(weekdays, sunday=1)} if 1 is, as in Quartz"
 
 
 def _without_year(fields: list[str], *, counts_from_one: bool) -> str:
@@ -78,8 +78,7 @@ def _without_year(fields: list[str], *, counts_from_one: bool) -> str:
     elif _could_count_from_one(weekdays):
         if not counts_from_one:
             raise _invalid(
-                f"day of week `{weekdays}` is ambiguous in an expression with a year: write "
-                f"{_named(weekdays, sunday=0)} if 0 is Sunday, or {_named(weekdays, sunday=1)} if 1 is, as in Quartz"
+                f"day of week `{weekdays}` is ambiguous in an expression with a year: {_both_readings(weekdays)}"
             )
         weekdays = _named(weekdays, sunday=1)
     elif counts_from_one and _WEEKDAY_NUMBER.search(weekdays):

@@ -12,7 +12,7 @@ from hashlib import blake2b
 
 from raftsched.model import limits
 from raftsched.model.cron import FIELDS, CronField, invalid_term, normalized, parse_number
-from raftsched.model.cron_dialects import translate_dialect
+from raftsched.model.cron_dialects import translate_dialect, weekday_ambiguity
 from raftsched.model.durations import parse_duration_ms
 from raftsched.model.errors import InvalidField
 
@@ -49,6 +49,13 @@ def resolve_expression(expression: str, seed: str) -> str:
         ",".join(_number_for(which, term, seed) for term in part.split(","))
         for which, part in zip(FIELDS[-len(parts) :], parts, strict=True)
     )
+
+
+def resolve_new_expression(expression: str, seed: str) -> str:
+    """Like `resolve_expression`, for an expression that no job has yet. It also refuses ambiguous weekdays."""
+    if reason := weekday_ambiguity(expression):
+        raise InvalidField(reason, field="expression")
+    return resolve_expression(expression, seed)
 
 
 def every_ms(expression: str) -> int | None:

@@ -1,14 +1,14 @@
 """The definition of a cron schedule as one immutable value, from which `tick_search.py` computes ticks."""
 
 from dataclasses import dataclass
-from datetime import date, datetime
+from datetime import date, datetime, timedelta, timezone
 from enum import IntEnum
 from typing import Self
 
 from raftsched.internal.v1.command_pb2 import Schedule
 from raftsched.model.calendars import CalendarUse
 from raftsched.model.cron import DAY_S, CronExpression, parse_cron
-from raftsched.model.zones import zone
+from raftsched.model.zones import zone, zone_names
 
 # An interval with a time zone is stored as a cron schedule whose expression is this, the number of days, and "d".
 ZONED_INTERVAL = "@every "
@@ -58,9 +58,9 @@ class CronSchedule:
     @classmethod
     def of(cls, stored: Schedule, calendars: tuple[CalendarUse, ...] = ()) -> Self:
         """Converts a stored cron schedule. Raises InvalidField for the unknown zone of an interval."""
-        expression, first_day = stored.expression, 0
+        expression, first_day, start_ms = stored.expression, 0, start_of(stored)
         if every_days := days_of_interval(expression):
-            start = datetime.fromtimestamp(-(-stored.start_ms // 1000), zone(stored.time_zone))
+            start = _local_start(stored)
             expression = f"{start.second} {start.minute} {start.hour} * * *"
             first_day = (start.date() - date(1970, 1, 1)).days
         return cls(
@@ -69,7 +69,7 @@ class CronSchedule:
             exclude=tuple(stored.exclude),
             gap=Gap(stored.gap or Gap.SHIFT),
             fold=Fold(stored.fold or Fold.FIRST),
-            start_ms=stored.start_ms or None,
+            start_ms=start_ms or None,
             end_ms=stored.end_ms or None,
             calendars=calendars,
             every_days=every_days or 1,
@@ -80,6 +80,38 @@ class CronSchedule:
 def days_of_interval(stored_expression: str) -> int:
     """Returns the length of an interval with a time zone, and 0 for any other stored expression."""
     return int(stored_expression[len(ZONED_INTERVAL) : -1]) if stored_expression.startswith(ZONED_INTERVAL) else 0
+
+
+def start_of(stored: Schedule) -> int:
+    """Returns the start. That of an interval keeps its local time, so it moves if the zone's offset has changed."""
+    if not stored.HasField("start_offset_s") or stored.time_zone not in zone_names():
+        return stored.start_ms
+    present_s = _offset_s(_local_start(stored).astimezone(zone(stored.time_zone)))
+    return stored.start_ms + (stored.start_offset_s - present_s) * 1000
+
+
+def start_offset_s(stored: Schedule) -> int | None:
+    """Returns the UTC offset that gives the start of an interval with a time zone its local time; otherwise None."""
+    return _offset_s(_local_start(stored)) if days_of_interval(stored.expression) else None
+
+
+def identity_of(stored: Schedule) -> Schedule:
+    """Returns the schedule as a request for it would be converted: without `start_offset_s`."""
+    if not stored.HasField("start_offset_s"):
+        return stored
+    identity = Schedule.FromString(stored.SerializeToString())
+    identity.ClearField("start_offset_s")
+    return identity
+
+
+def _local_start(stored: Schedule) -> datetime:
+    is_known = stored.HasField("start_offset_s")
+    tz = timezone(timedelta(seconds=stored.start_offset_s)) if is_known else zone(stored.time_zone)
+    return datetime.fromtimestamp(-(-stored.start_ms // 1000), tz)
+
+
+def _offset_s(moment: datetime) -> int:
+    return round((moment.utcoffset() or timedelta()).total_seconds())
 
 
 class Exclusion:

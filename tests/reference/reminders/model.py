@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
+from raftsched.model.limits import CATCH_UP_NONE_WINDOW_MS, MISSED_AFTER_MS
 from tests.reference.reminders.timing import Change, Days, Interval, Once, Release, Reminder, Timing, local_ms
 
 
@@ -51,6 +52,8 @@ class _Schedule:
     had_limit: bool = False
     # Whether the single date has fired. Its run may have been cancelled since.
     has_fired: bool = False
+    # Whether `next_ms` was missed, and waits for the unfinished run.
+    waits_its_turn: bool = False
     # The latest date or tick whose run has succeeded, or has failed for good.
     ran_ms: int = 0
     runs: list[_Run] = field(default_factory=list)
@@ -69,15 +72,22 @@ class Model:
         self.now_ms = now_ms
         self.reached: set[str] = set()
         self._schedules: dict[str, _Schedule] = {}
+        # The name and the `Change.author` of each attempt whose schedule has been removed.
+        self._removed: set[tuple[str, tuple[int, int] | None]] = set()
 
     def deliver(self, change: Change, release: Release, written_ms: int) -> None:
         """Applies a change that this release has committed at `written_ms`."""
         if change.removes:
             for name in [*filter(change.covers, self._schedules)]:
+                self._removed |= {(name, author) for author in self._schedules[name].authors}
                 if self._schedules.pop(name).runs:
                     self.reached.add("removed with a retry")
             return
-        if (schedule := self._schedules.get(change.name)) is None:
+        schedule = self._schedules.get(change.name)
+        if (change.name, change.author) in self._removed and not (schedule and _author(schedule, change)):
+            self.reached.add("save by a removed run")
+            return
+        if schedule is None:
             if change.reminder is None:
                 return
             timing = self._with_phase(change.reminder.timing, None)
@@ -101,8 +111,9 @@ class Model:
         """Returns the attempts up to that time, in order."""
         attempts = []
         for name, schedule in self._schedules.items():
+            now_ms = self.now_ms
             while (due_ms := min(_due_times(schedule), default=until_ms + 1)) <= until_ms:
-                self._fire(schedule, max(due_ms, self.now_ms))
+                self._fire(schedule, now_ms := max(due_ms, now_ms))
                 attempts += [_attempt(name, schedule, run) for run in schedule.runs[:] if run.due_ms <= due_ms]
         self.now_ms = until_ms
         return sorted(attempts)
@@ -185,13 +196,22 @@ class Model:
 
     def _fire(self, schedule: _Schedule, now_ms: int = 0) -> None:
         now_ms, timing, reminder = now_ms or self.now_ms, schedule.timing, schedule.reminder
+        schedule.waits_its_turn = False
         while not schedule.paused and schedule.next_ms is not None and schedule.next_ms <= now_ms:
             tick_ms = schedule.next_ms
             if isinstance(timing, Once):
                 schedule.next_ms, schedule.has_fired = None, True
             else:
+                overlaps = schedule.runs and not reminder.allows_overlap
+                if overlaps and reminder.catch_up == "ALL" and now_ms - tick_ms > MISSED_AFTER_MS:
+                    schedule.waits_its_turn = True
+                    self.reached.add("in turn")
+                    return
                 schedule.next_ms = timing.after(schedule.next_ms)
-                if schedule.runs and not reminder.allows_overlap:
+                is_too_late = reminder.catch_up == "NONE" and now_ms - tick_ms > CATCH_UP_NONE_WINDOW_MS
+                if reminder.catch_up != "ALL" and (schedule.next_ms <= now_ms or is_too_late):
+                    continue
+                if overlaps:
                     self.reached.add("overlap")
                     continue
                 schedule.counted += schedule.had_limit
@@ -201,7 +221,8 @@ class Model:
 
 
 def _due_times(schedule: _Schedule) -> list[int]:
-    ticks_ms = [] if schedule.paused or schedule.next_ms is None else [schedule.next_ms]
+    is_stopped = schedule.paused or (schedule.waits_its_turn and schedule.runs)
+    ticks_ms = [] if is_stopped or schedule.next_ms is None else [schedule.next_ms]
     return [*ticks_ms, *(run.due_ms for run in schedule.runs)]
 
 

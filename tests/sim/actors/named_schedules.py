@@ -12,6 +12,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
+from raftsched.model.limits import DAY_MS
 from raftsched.v1 import job_pb2
 from tests.sim.actors.client import NoResponse, SimClient
 from tests.sim.actors.handlers import max_attempts
@@ -49,6 +50,8 @@ class ScheduleClient(SimClient):
         self._handlers = self._rng.sample(_HANDLERS, 2)
         # By handler and name.
         self._rows: dict[tuple[str, str], _Row] = {}
+        # The removed schedules whose last run has yet to save them again.
+        self._removed: dict[tuple[str, str], Life] = {}
         # Each confirmed request, with the values of `existed` that it got.
         self._confirmed: list[tuple[Message, list[bool]]] = []
 
@@ -60,6 +63,7 @@ class ScheduleClient(SimClient):
             if self._rng.random() < 0.1:
                 await self._change_queue()
             await self._rng.choice(calls)()
+            await self._save_as_removed_run()
         await self._check_list()
         self.has_ended = True
 
@@ -81,6 +85,24 @@ class ScheduleClient(SimClient):
             await self._confirm(request, Window(), [True])
             await asyncio.sleep(self._rng.uniform(0.0, 3.0) if queue else 0)
         self._ledger.count("changes of queue")
+
+    async def _save_as_removed_run(self) -> None:
+        """Lets the last run of a removed schedule save it again. That works only once retention has removed the run."""
+        if not (self._removed and self._watch.has_newest_rules):
+            return
+        (handler, name), life = self._removed.popitem()
+        if not life.last_run or (handler, name) in self._rows:
+            return
+        request = self._new_request()
+        change = request.changes.add(handler=handler, name=f"{self.number}/{name}", saved_by_execution_id=life.last_run)
+        change.save.run_at.FromMilliseconds(self._timeline.true_ms + DAY_MS)
+        await self._confirm(request, Window(), [False])
+        request = self._new_request()
+        request.changes.add(handler=handler, name=change.name, remove=True)
+        is_revived = (await self._insist("ChangeSchedules", request)).results[0].existed
+        if is_revived and life.last_run not in self._ledger.archive.executions:
+            raise Violation(f"execution {life.last_run} has revived {life.name}")
+        self._ledger.count("saves by removed runs")
 
     async def _change(self, count: int) -> None:
         request, window = self._new_request(), Window(self._cluster_ms())
@@ -109,7 +131,7 @@ class ScheduleClient(SimClient):
         if (chance := rng.random()) < 0.2:
             change.remove = True
             if row := self._rows.pop(at, None):
-                row.life.removed = window
+                row.life.removed, self._removed[at] = window, row.life
             return change
         if saves := chance > 0.4:
             change.save.CopyFrom(job := self._draw_save(at, window))
@@ -129,7 +151,9 @@ class ScheduleClient(SimClient):
             return row.job
         recurs = name != _NAMES[-1]
         life = row.life if row else Life(f"s{len(lives)}", f"{handler}@{self.number}/{name}", recurs, False, window)
-        life.runs_all = recurs and handler == "quick"
+        catches_up = recurs and handler == "quick"
+        life.runs_in_turn = catches_up and name == _NAMES[0]
+        life.runs_all = catches_up and not life.runs_in_turn
         job = self._task(handler)
         job.tenant = rng.choice(("a", "b"))
         if recurs:
@@ -144,8 +168,10 @@ class ScheduleClient(SimClient):
         if name == _COURSE:
             job.max_runs = rng.randint(1, 4)
             life.most_runs = max(life.most_runs, job.max_runs)
+        if catches_up:
+            job.catch_up = job_pb2.CATCH_UP_POLICY_ALL
         if life.runs_all:
-            job.overlap, job.catch_up = job_pb2.OVERLAP_POLICY_ALLOW, job_pb2.CATCH_UP_POLICY_ALL
+            job.overlap = job_pb2.OVERLAP_POLICY_ALLOW
         job.payload = f"{life.key}/{version}".encode()
         lives[life.key], self._rows[at] = life, _Row(life, job)
         return job

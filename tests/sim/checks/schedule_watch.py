@@ -11,6 +11,8 @@ import math
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 
+from raftsched.model import levels
+from raftsched.model.limits import MISSED_AFTER_MS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
@@ -54,6 +56,10 @@ class Life:
     replaced: set[str] = field(default_factory=set)
     # The highest `max_runs` that was saved, or 0.
     most_runs: int = 0
+    # Whether it catches up on all ticks without overlaps, so that only a punctual tick may be skipped.
+    runs_in_turn: bool = False
+    # The execution that was leased last, or 0.
+    last_run: int = 0
 
     @property
     def is_paused(self) -> bool:
@@ -62,6 +68,9 @@ class Life:
     def may_be_paused(self, time_ms: int) -> bool:
         """Whether a pause may have skipped this tick. That includes a tick that was overdue when the pause began."""
         return any(time_ms <= resume.confirmed_ms for _, resume in self.pauses)
+
+    def has_surely_missed(self, time_ms: int) -> bool:
+        return self.is_surely_paused(time_ms) and self.is_surely_paused(time_ms + MISSED_AFTER_MS)
 
     def is_surely_paused(self, time_ms: int) -> bool:
         return any(pause.confirmed_ms < time_ms < resume.asked_ms for pause, resume in self.pauses)
@@ -73,6 +82,8 @@ class ScheduleWatch:
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
         self.lives: dict[str, Life] = {}
+        # Whether every lease so far was made at the highest level.
+        self.has_newest_rules = True
         # The token of each execution's latest lease.
         self._tokens: dict[int, int] = {}
 
@@ -80,8 +91,10 @@ class ScheduleWatch:
         row = rows.ExecutionRow.unpack(execution_row)
         if row.status == ExecutionState.LEASED and self._tokens.get(execution) != row.token:
             self._tokens[execution] = row.token
+            self.has_newest_rules &= context.level == levels.HIGHEST
             if (life := self._life_of(self._ledger.history.payloads[execution])).stops_retries:
                 raise Violation(f"execution {execution} is leased after the removal of {life.name} was confirmed")
+            life.last_run = execution
             if self._ledger.history.payloads[execution] in life.replaced:
                 raise Violation(f"execution {execution} is leased after {life.name} got a new date")
             job_row = job_table.get_existing(context.writer, execution_row[rows.EXECUTION_JOB])
@@ -101,7 +114,9 @@ class ScheduleWatch:
             tick_ms = row.scheduled_for_ms if life.recurs else int(payloads[execution].partition("/")[2])
             ticks[life.key].append(tick_ms)
             runs[life.name if life.recurs else life.key, tick_ms] += 1
-            if life.is_surely_paused(row.fired_ms) or (life.is_surely_paused(tick_ms) and not life.runs_all):
+            if life.is_surely_paused(row.fired_ms) or (
+                life.is_surely_paused(tick_ms) and not (life.runs_all or life.runs_in_turn)
+            ):
                 raise Violation(f"{life.name} ran for {tick_ms}, although it was paused")
             if life.stops_retries and row.status == ExecutionState.DEAD_LETTER and not row.replayed_as:
                 raise Violation(f"{life.name} is removed, but execution {execution} is still its dead letter")
@@ -114,7 +129,10 @@ class ScheduleWatch:
         for job, first_ms, skip in (*archive.skips, *view.skips()):
             if (life := self._life_of(of_jobs[job])).recurs:
                 _check_skip(life, skip)
-                ticks[life.key] += range(first_ms, skip.last_scheduled_for_ms + 1, EVERY_MS)
+                ticks[life.key] += (skipped_ms := range(first_ms, skip.last_scheduled_for_ms + 1, EVERY_MS))
+                must_wait = life.runs_in_turn and self.has_newest_rules and any(map(life.has_surely_missed, skipped_ms))
+                if must_wait and skip.reason == execution_pb2.SKIP_REASON_OVERLAP:
+                    raise Violation(f"{life.name} has skipped a missed tick that had to wait its turn: {skip}")
         for life in self.lives.values():
             if not life.most_runs:
                 _check_ticks(life, sorted(ticks[life.key]), until_ms)
@@ -127,7 +145,7 @@ class ScheduleWatch:
 def _check_skip(life: Life, skip: rows.SkippedRow) -> None:
     excuses: dict[int, bool] = {
         execution_pb2.SKIP_REASON_OVERLAP: not life.runs_all,
-        execution_pb2.SKIP_REASON_CATCH_UP: not life.runs_all,
+        execution_pb2.SKIP_REASON_CATCH_UP: not (life.runs_all or life.runs_in_turn),
         execution_pb2.SKIP_REASON_PAUSED: life.may_be_paused(skip.last_scheduled_for_ms),
         execution_pb2.SKIP_REASON_CANCELLED: life.removed.asked_ms < math.inf,
     }

@@ -3,7 +3,7 @@
 import pytest
 
 from raftsched.model.cron import parse_cron
-from raftsched.model.cron_dialects import weekday_warning
+from raftsched.model.cron_dialects import weekday_ambiguity
 from raftsched.model.cron_input import every_ms, is_hashed, resolve_expression
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS, HOUR_MS, MINUTE_MS
@@ -133,10 +133,10 @@ def test_an_ambiguous_dialect_form_is_refused_with_advice(foreign: str, advice: 
         resolve_expression(foreign, "a")
 
 
-def test_weekday_numbers_without_a_year_keep_their_meaning_and_get_a_warning() -> None:
+def test_weekday_numbers_without_a_year_keep_their_meaning_but_are_ambiguous() -> None:
     assert resolve_expression("0 0 8 ? * 2-6", "a") == "0 0 8 ? * 2-6"
-    assert "write MON-FRI" in weekday_warning("0 0 8 ? * 2-6")
-    assert not any(map(weekday_warning, ("0 8 * * 2-6", "0 0 8 ? * MON#2", "0 0 8 ? * 0-4", "0 8 ? * 2-6 *")))
+    assert "write TUE-SAT if 0 is Sunday, or MON-FRI if 1 is" in weekday_ambiguity("0 0 8 ? * 2-6")
+    assert not any(map(weekday_ambiguity, ("0 8 * * 2-6", "0 0 8 ? * MON#2", "0 0 8 ? * 0-4", "0 8 ? * 2-6 *")))
 
 
 def test_a_random_range_is_read_as_h() -> None:

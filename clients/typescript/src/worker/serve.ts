@@ -9,6 +9,7 @@ import { RaftschedError } from "../errors.js";
 import type { Backend } from "../execution.js";
 import { DedupService } from "../gen/raftsched/v1/dedup_pb.js";
 import { registerToken } from "../masking.js";
+import { noteWorker } from "../schedules.js";
 import { Session } from "../session/session.js";
 import {
   HANDLER_TICK_MS,
@@ -21,6 +22,7 @@ import type { Handlers } from "./handlers.js";
 import { Runner } from "./runner.js";
 
 export async function serve(settings: Settings, handlers: Handlers, stop: AbortSignal): Promise<void> {
+  noteWorker();
   const client = new Client(settings.config);
   const liveness = new Liveness();
   const session = startSession(settings, liveness, handlers);

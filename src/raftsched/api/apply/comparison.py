@@ -26,6 +26,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.job_settings import SETTINGS
+from raftsched.model.recurrence import identity_of
 from raftsched.model.transitions import TERMINAL
 from raftsched.state.commands.update import check_payloads_kept
 from raftsched.state.queries.jobs import JobRecord, get_whole_job
@@ -135,7 +136,9 @@ class Comparison:
             self._moves = self._moves_run(is_delay=job.HasField("delay"), is_as_before=asked.run == before.run)
         elif self._schedule and stored.schedule and 0 < self._schedule.every_ms == stored.schedule.every_ms:
             self._moves = self._moves_interval(is_as_before=asked.start == before.start)
-        self.changes_schedule = self._moves or self._schedule != stored.schedule or self._restarts(ctx)
+        self.changes_schedule = (
+            self._moves or self._schedule != (stored.schedule and identity_of(stored.schedule)) or self._restarts(ctx)
+        )
 
     @cached_property
     def differences(self) -> list[apply_pb2.FieldDifference]:
@@ -150,7 +153,8 @@ class Comparison:
         if is_same and not self.changes_schedule:
             return []
         row = replace(stored.row, labels=labels)
-        changed = replace(stored, row=row, serialized_profile=serialized, schedule=self._schedule, payload=job.payload)
+        schedule = self._schedule if self.changes_schedule else stored.schedule
+        changed = replace(stored, row=row, serialized_profile=serialized, schedule=schedule, payload=job.payload)
         changed.wait = stored.wait if depends else None
         old, new = comparable_message(stored), comparable_message(changed)
         if job.HasField("run_at"):
@@ -178,7 +182,7 @@ class Comparison:
         """
         if not (self.changes_schedule and self._schedule and self._schedule.end_ms):
             return False
-        builder = CommandBuilder(self._now_ms, ctx.find_calendar, may_have_ended=True)
+        builder = CommandBuilder(self._now_ms, ctx.find_calendar, may_have_ended=True, checks_weekdays=False)
         builder.add(self.job)
         return builder.finish("", "").create_jobs.schedules[0].has_ended
 

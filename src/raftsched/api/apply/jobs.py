@@ -12,6 +12,7 @@ from raftsched.api.apply.comparison import Comparison, asked_times, asks_for_ano
 from raftsched.api.apply.plans import Plan, PlanContext, Upstream
 from raftsched.api.apply.upstreams import Upstreams, find_upstreams, require_existing
 from raftsched.api.jobs.convert import CommandBuilder
+from raftsched.inputs.weekdays import check_weekdays
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import JobStateForbids, NameTaken
 from raftsched.state.queries.backfills import running_backfill
@@ -27,6 +28,7 @@ def plan_job(job: job_pb2.Job, ctx: PlanContext) -> Plan:
     """Returns the plan for a job, whose namespace and name must be set. Errors have field paths relative to the job."""
     plan, asked = Plan(ctx, apply_pb2.RESOURCE_KIND_JOB, job.namespace, job.name), asked_times(job)
     stored = find_job_by_name(ctx.view, job.namespace, job.name)
+    check_weekdays(job.cron, stored and stored.schedule)
     if stored is not None and stored.workflow:
         if reserves_name(stored, ctx):
             message = f"Job {stored.id}, a step of workflow {stored.workflow}, has the name {job.name!r}."
@@ -156,7 +158,12 @@ def _edges(upstreams: Sequence[int], rule: int, coming: Mapping[int, str]) -> di
 
 def _create_command(job: job_pb2.Job, ctx: PlanContext) -> command_pb2.Command:
     builder = CommandBuilder(
-        ctx.now_ms, ctx.find_calendar, ctx.schedules, may_have_ended=True, level=level_of(ctx.view)
+        ctx.now_ms,
+        ctx.find_calendar,
+        ctx.schedules,
+        may_have_ended=True,
+        checks_weekdays=False,
+        level=level_of(ctx.view),
     )
     builder.add(job)
     return builder.finish("", "")

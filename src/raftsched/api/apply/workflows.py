@@ -15,6 +15,7 @@ from raftsched.api.apply.jobs import reserves_name, rule_text
 from raftsched.api.apply.plans import Plan, PlanContext, Upstream
 from raftsched.api.calls.field_paths import within
 from raftsched.api.workflows.convert import check_graph, create_workflow_command
+from raftsched.inputs.weekdays import check_weekdays
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField, NameTaken, WorkflowNotFound
 from raftsched.state.queries.jobs import JobRecord, find_job_by_name, get_job, get_profile
@@ -47,10 +48,12 @@ def plan_workflow(wanted: apply_pb2.WorkflowDefinition, ctx: PlanContext) -> Pla
     found = list_nodes(ctx.view, first, size, first=0, limit=size, max_bytes=keys.MAX_ID).items
     stored = {node.name: node for node in found}
     states = {node.job.row.state for node in found if node.job}
-    times = {}
+    # All roots have the same schedule.
+    times, schedule = {}, next((node.job.schedule for node in found if node.job and node.job.schedule), None)
     for number, node in enumerate(wanted.nodes):
         with within(f"nodes[{number}].job"):
             times[node.name] = asked_times(node.job)
+            check_weekdays(node.job.cron, schedule)
 
     if plan.declared.has_run or rows.JOB_FIRED in states:
         command = _create_command(wanted.nodes, ctx)
@@ -242,5 +245,6 @@ def _create_command(nodes: Nodes, ctx: PlanContext, *, takes_over: bool = False)
         ctx.find_calendar,
         takes_over=takes_over,
         may_have_ended=True,
+        checks_weekdays=False,
         level=level_of(ctx.view),
     )

@@ -31,6 +31,7 @@ from raftsched.inputs.settings import (
     profile_template,
 )
 from raftsched.inputs.timing import check_catch_up_interval, is_hashed_cron
+from raftsched.inputs.weekdays import check_weekdays
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.batch_parts_pb2 import BatchParts, JobParts
 from raftsched.model import levels, limits
@@ -80,6 +81,7 @@ def create_jobs_command(
     find_calendar: FindCalendar = no_calendar,
     takes_over: bool = False,
     packed_from: bytes = b"",
+    checks_weekdays: bool = True,
     level: int = levels.HIGHEST,
     is_frequent: bool | None = None,
 ) -> command_pb2.Command:
@@ -98,6 +100,7 @@ def create_jobs_command(
         find_calendar,
         {},
         takes_over=takes_over,
+        checks_weekdays=checks_weekdays,
         allows_keys=True,
         level=level,
         is_frequent=is_frequent,
@@ -138,6 +141,7 @@ class CommandBuilder:
         may_have_ended: bool = False,
         allows_keys: bool = False,
         caches_crons: bool = False,
+        checks_weekdays: bool = True,
         level: int = levels.HIGHEST,
         is_frequent: bool | None = None,
     ) -> None:
@@ -153,11 +157,14 @@ class CommandBuilder:
 
         `caches_crons` says that later commands are likely to repeat the cron schedules, as those of a batch are.
 
+        Without `checks_weekdays`, the caller must call `check_weekdays` itself, with each job's stored schedule.
+
         The cluster's `level` selects the default retry policy, together with whether a job `ticks_often`. `is_frequent`
         answers that for all jobs, in place of their schedules.
         """
         self._level, self._is_frequent = level, is_frequent
         self._caches_crons = caches_crons
+        self._checks_weekdays = checks_weekdays
         self._now_ms = now_ms
         self._allows_keys = allows_keys
         self._schedules = NewSchedules(
@@ -310,6 +317,8 @@ class CommandBuilder:
         The settings and the schedule are cached separately, since a batch has far fewer of each than of combinations.
         """
         stop_if_abandoned()
+        if kind == "cron" and self._checks_weekdays and b"?" in schedule:
+            check_weekdays(job_pb2.Cron.FromString(schedule))
         is_shared = kind not in ("", "dependencies") and seed is None and len(rest) <= _MOST_CACHED_BYTES
         is_frequent = kind in _RECURRING and self._is_frequent
         if is_frequent is None:

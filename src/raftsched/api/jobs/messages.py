@@ -14,6 +14,7 @@ from raftsched.inputs.setting_table import read_from_table
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.failure_groups import LINE_MAX_LENGTH, main_line
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
+from raftsched.model.recurrence import start_of
 from raftsched.model.schedule_words import expression_words
 from raftsched.model.sleeps import is_sleep
 from raftsched.model.transitions import ExecutionState
@@ -370,7 +371,7 @@ def _cron(schedule: command_pb2.Schedule) -> job_pb2.Cron:
         exclude=schedule.exclude,
         gap=cast("job_pb2.GapPolicy", schedule.gap or job_pb2.GAP_POLICY_SHIFT),
         fold=cast("job_pb2.FoldPolicy", schedule.fold or job_pb2.FOLD_POLICY_FIRST),
-        start=_optional_time_field(schedule.start_ms),
+        start=_optional_time_field(start_of(schedule)),
         end=_optional_time_field(schedule.end_ms),
         calendars=[
             job_pb2.CalendarUse(calendar=use.calendar, rule=cast("job_pb2.CalendarRule", use.rule))

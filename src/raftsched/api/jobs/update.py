@@ -19,6 +19,7 @@ from raftsched.inputs.delays import with_times
 from raftsched.inputs.job_keys import POLICY_FIELDS
 from raftsched.inputs.occurrence_settings import overlap_policy
 from raftsched.inputs.timing import resolve_hashed
+from raftsched.inputs.weekdays import check_weekdays
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
@@ -100,6 +101,7 @@ def update_command(
     if "at_most_once_grace" not in names and not wanted.at_most_once:
         wanted.ClearField("at_most_once_grace")
     with within("job"):
+        check_weekdays(wanted.cron, stored.cron)
         resolve_hashed(wanted)
     was_frequent, is_frequent = (not is_named_schedule and default_retry.ticks_often(job) for job in (stored, wanted))
     if level >= levels.LONG_RETRIES:
@@ -137,6 +139,7 @@ def update_command(
         batch=False,
         find_calendar=find_calendar,
         takes_over=changes_schedule,
+        checks_weekdays=False,
         level=level,
         is_frequent=is_frequent,
     )

@@ -17,7 +17,7 @@ from raftsched.state.results import Result, ScheduleOutcome, SchedulesChanged
 from raftsched.state.rules.occurrences.calendars import FindCalendar
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import job_table, schedule_records
 from raftsched.store.jobs import names as job_names
 from raftsched.v1 import job_pb2
 
@@ -81,7 +81,14 @@ def _builder_with(
 ) -> CommandBuilder:
     # A named schedule has its task's retry policy, however often it ticks.
     builder = CommandBuilder(
-        now_ms, find, takes_over=True, may_have_ended=True, caches_crons=True, level=level, is_frequent=False
+        now_ms,
+        find,
+        takes_over=True,
+        may_have_ended=True,
+        caches_crons=True,
+        checks_weekdays=False,
+        level=level,
+        is_frequent=False,
     )
     if jobs := [JobParts.FromString(one.job) for one in edits if one.job]:
         builder.add_all(jobs)
@@ -128,7 +135,11 @@ def read_applied(portions: Sequence[Portion], view: View, result: Result) -> lis
     current = {at: job for at, job in zip(names, job_names.current_jobs(view, [*names.values()]), strict=True) if job}
     jobs: list[tuple[int, int | None]] = [_NO_JOB] * len(applied)
     for (at, packed_job), job_row in zip(current.items(), job_table.get_each(view, [*current.values()]), strict=True):
-        if job_row is not None and (state := job_row[rows.JOB_STATE]) != rows.JOB_CANCELLED:
+        if job_row is None:
+            continue
+        if (state := job_row[rows.JOB_STATE]) == rows.JOB_WAITING or schedule_records.is_present(
+            view, packed_job, state
+        ):
             next_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) if state == rows.JOB_WAITING else None
             jobs[at] = keys.unpack_id(packed_job), next_ms
     remaining = iter(jobs)

@@ -8,11 +8,13 @@ from typing import NamedTuple
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from raftsched.api.apply.comparison import asked_times, with_stored_bounds
+from raftsched.api.calls.field_paths import within
 from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields
 from raftsched.api.named_schedules.listing import position_of
 from raftsched.inputs import validate
 from raftsched.inputs.settings import DEFAULT_NAMESPACE, DEFAULT_QUEUE
 from raftsched.inputs.timing import schedule_of_cron
+from raftsched.inputs.weekdays import ambiguous_expressions, check_weekdays
 from raftsched.internal.v1.batch_parts_pb2 import JobParts
 from raftsched.internal.v1.command_pb2 import AskedTimes, ScheduleEdit, ScheduleRecord
 from raftsched.model import limits
@@ -65,6 +67,8 @@ class Changes:
         self.has_exclusions = False
         # The positions of the saves with a `start_delay` or an `end_delay`.
         self.relative: list[int] = []
+        # The positions of the saves with ambiguous weekdays, which only a schedule that has them already may keep.
+        self.ambiguous: list[int] = []
         self._hashed: list[bytes] = []
         refuse_own_unknown_fields(request)
         validate.check_namespace(self.namespace)
@@ -99,13 +103,17 @@ class Changes:
                 error.field = f"changes[{at}].save.{error.field}"
                 raise
 
+    def check_weekdays(self, view: View) -> None:
+        for at in self.ambiguous:
+            stored = find_job_by_name(view, self.namespace, self.edits[at].name)
+            with within(f"changes[{at}].save"):
+                check_weekdays(job_pb2.Job.FromString(self.edits[at].job).cron, stored and stored.schedule)
+
     def _edit_of(self, change: job_pb2.ScheduleChange, *, is_alone: bool) -> Edit:
         name, action = job_name(change.handler, change.name), change.WhichOneof("action")
         paused = change.paused if change.HasField("paused") else None
         if change.page_token and action != "remove_all":
             raise InvalidField("applies only to remove_all; leave it unset", field="page_token")
-        if change.HasField("saved_by_execution_id") and not change.save.HasField("run_at"):
-            raise InvalidField("applies only to a save with run_at; leave it unset", field="saved_by_execution_id")
         if action == "save":
             return self._save(change, name, paused)
         if change.task_version or change.own_settings:
@@ -119,13 +127,14 @@ class Changes:
             raise InvalidField("unset; give save, paused, or true for remove or remove_all", field=action or "save")
         if paused is not None:
             raise InvalidField("does not apply to a removal; leave it unset", field="paused")
+        author = change.saved_by_execution_id or None
         if action == "remove":
-            return Edit(ScheduleEdit.ACTION_REMOVE, name)
+            return Edit(ScheduleEdit.ACTION_REMOVE, name, saved_by=author)
         if not name.endswith("/"):
             raise InvalidField('a prefix must end in "/", so that "user-7/" does not match "user-70/"', field="name")
         if not is_alone:
             raise InvalidField("must be the only change of its request", field="remove_all")
-        return Edit(ScheduleEdit.ACTION_REMOVE_ALL, name, after=position_of(change.page_token))
+        return Edit(ScheduleEdit.ACTION_REMOVE_ALL, name, after=position_of(change.page_token), saved_by=author)
 
     def _save(self, change: job_pb2.ScheduleChange, name: str, paused: bool | None) -> Edit:
         job, handler, run_ms, times = change.save, change.handler, None, b""
@@ -151,6 +160,8 @@ class Changes:
         elif (cron := job.cron).calendars or cron.exclude:
             self.has_exclusions = True
             self.uses_calendars |= bool(cron.calendars)
+        if timing == "cron" and ambiguous_expressions(job.cron):
+            self.ambiguous.append(len(self.edits))
         task = self.namespace, handler, change.task_version, job.queue or DEFAULT_QUEUE
         record = record_of(task, tuple(change.own_settings[:]), times, catches_up)
         age_ms = max(0, change.age.ToMilliseconds()) if change.HasField("age") else 0

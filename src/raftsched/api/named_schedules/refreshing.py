@@ -77,7 +77,7 @@ def plan_page(
         stored = job_without_payload(job_record(view, keys.unpack_id(packed_job), job_row))
         job = _refreshed(stored, task.job, record, request.settings)
         try:
-            CommandBuilder(now_ms).add(job)
+            CommandBuilder(now_ms, checks_weekdays=False).add(job)
         except InvalidField as error:
             response.conflicts[name.partition("@")[2]] = f"{error.field}: {error.message}"
         else:

@@ -43,6 +43,8 @@ class NamedSchedules:
         return await self.apply(changes, Once(about=about, key=request_id, fingerprint=changes.fingerprint), context)
 
     async def apply(self, changes: Changes, once: Once, context: RpcContext) -> job_pb2.ChangeSchedulesResponse:
+        if changes.ambiguous:
+            await self._gate.read(changes.check_weekdays, _CURRENT, context)
         if changes.relative:
             await self._gate.read(lambda view: changes.keep_stored_bounds(view, self._wall_ms()), _CURRENT, context)
         elif changes.uses_calendars:

@@ -8,8 +8,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import cast
 
+from raftsched.api.calls.field_paths import within
 from raftsched.api.jobs.convert import create_jobs_command
 from raftsched.api.jobs.messages import optional_timestamp, timestamp
+from raftsched.inputs.weekdays import check_weekdays
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.plans import Plan
@@ -45,7 +47,7 @@ def preview_changed(
     """
     whole = job_pb2.Job(namespace=job.profile.namespace, name=job.row.name or None, handler=job.profile.handler)
     whole.MergeFrom(changed)
-    plan = _new_plan(whole, after_ms, calendar_finder(view))
+    plan = _new_plan(whole, after_ms, calendar_finder(view), job.schedule)
     count = min(count, runs_left(view, job.id, whole.max_runs))
     has_start = whole.interval.HasField("start") or whole.HasField("start_delay")
     if job.schedule is not None and 0 < job.schedule.every_ms == plan.every_ms and not has_start:
@@ -94,8 +96,12 @@ def annotation_message(annotation: Annotation) -> job_pb2.ScheduleMark:
     )
 
 
-def _new_plan(job: job_pb2.Job, now_ms: int, find: FindCalendar) -> Plan:
-    create = create_jobs_command([job], _UNUSED_KEY, now_ms, batch=False, find_calendar=find).create_jobs
+def _new_plan(job: job_pb2.Job, now_ms: int, find: FindCalendar, stored: command_pb2.Schedule | None = None) -> Plan:
+    with within("job"):
+        check_weekdays(job.cron, stored)
+    create = create_jobs_command(
+        [job], _UNUSED_KEY, now_ms, batch=False, find_calendar=find, checks_weekdays=False
+    ).create_jobs
     if job.HasField("dependencies"):
         raise InvalidField(_NO_TICKS, field="job.dependencies")
     schedule = command_pb2.Schedule.FromString(create.schedules[0].schedule) if create.schedules else None

@@ -11,6 +11,7 @@ from raftsched.inputs.timing import is_hashed_cron, never_fires, schedule_of_cro
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import RaftschedError
+from raftsched.model.recurrence import start_offset_s
 from raftsched.model.schedule import initial_ticks, recent_ticks
 from raftsched.state.rules.occurrences.calendars import FindCalendar, calendar_finder, cron_schedule, tick_rules
 from raftsched.store.environment import Store
@@ -70,6 +71,8 @@ def new_schedule(
     new.ticks_ms.extend(recent_ticks(value, now_ms) + batch.ticks_ms)
     new.final = batch.is_final
     new.rules.CopyFrom(tick_rules(value, version))
+    if (offset_s := start_offset_s(schedule)) is not None:
+        new.rules.start_offset_s = offset_s
     return new
 
 

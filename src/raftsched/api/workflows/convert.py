@@ -31,6 +31,7 @@ def create_workflow_command(
     *,
     takes_over: bool = False,
     may_have_ended: bool = False,
+    checks_weekdays: bool = True,
     level: int = levels.HIGHEST,
 ) -> command_pb2.Command:
     """Returns the command that atomically registers a job for each step, under the idempotency key `request_id`.
@@ -42,7 +43,14 @@ def create_workflow_command(
     """
     validate.check_request_id(request_id)
     names, upstreams = check_graph(nodes)
-    builder = CommandBuilder(now_ms, find_calendar, takes_over=takes_over, may_have_ended=may_have_ended, level=level)
+    builder = CommandBuilder(
+        now_ms,
+        find_calendar,
+        takes_over=takes_over,
+        may_have_ended=may_have_ended,
+        checks_weekdays=checks_weekdays,
+        level=level,
+    )
     for number, node in enumerate(nodes):
         waits_for = None
         if upstreams[number]:

@@ -16,7 +16,7 @@ from raftsched.cli.apply.interpreted_times import interpret_times
 from raftsched.cli.apply.manifest import Manifest
 from raftsched.cli.apply.report import print_results
 from raftsched.cli.connection import Connection, connects
-from raftsched.cli.parsing.input_warnings import warn, warn_about_weekdays
+from raftsched.cli.parsing.input_warnings import warn, warn_about_months
 from raftsched.cli.parsing.scope import OneValue
 from raftsched.cli.parsing.values import NON_EMPTY
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, exit_on_failure, failure_of
@@ -96,7 +96,7 @@ def apply(
             raise Failure(message, exit_code=USAGE, reason="INVALID_FIELD", field="application")
     jobs = [one for one in resources if isinstance(one, JobSpec)]
     jobs += [node.job for one in resources if isinstance(one, WorkflowSpec) for node in one.nodes]
-    warn_about_weekdays({text for job in jobs for text in (job.cron or "", *job.more_crons, *job.exclude)})
+    warn_about_months({text for job in jobs for text in (job.cron or "", *job.more_crons, *job.exclude)})
     if len(resources) > SLICE and not connection.as_json:
         click.echo(f"checking {len(resources):,} resources", err=True)
     with connection.client(namespace or manifest.top_level("namespace")) as client:

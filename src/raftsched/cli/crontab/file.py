@@ -11,7 +11,6 @@ from dataclasses import dataclass, field, replace
 
 from raftsched.cli.crontab.passwords import is_secret_setting, masked_line, password_places
 from raftsched.common.saved_text import decode_text
-from raftsched.model.cron_dialects import weekday_warning
 
 DIALECTS = ("debian", "cronie", "busybox")
 
@@ -279,8 +278,6 @@ def _setting_notes(name: str, value: str, dialect: str | None) -> Iterator[str]:
 
 
 def _entry_notes(entry: Entry, dialect: str | None) -> Iterator[str]:
-    if warning := weekday_warning(entry.expression):
-        yield warning
     if "~" in entry.expression:
         yield "~ becomes one fixed value of its range, which stays the same at each import"
     if dialect != "busybox" and "%" in re.sub(r"\\.", "", entry.written_command):

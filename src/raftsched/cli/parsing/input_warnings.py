@@ -10,9 +10,7 @@ from itertools import islice
 
 import click
 
-from raftsched.client.messages import quartz
 from raftsched.common.escapes import escape_controls
-from raftsched.model.cron_dialects import weekday_warning
 from raftsched.model.durations import month_warning
 
 Warn = Callable[[str], None]
@@ -31,20 +29,10 @@ def exposed_secret(option: str, variable: str) -> str:
     return f"other users of this machine can read {option} in the process list; put a secret into {variable} instead"
 
 
-def warn_about_weekdays(expressions: Iterable[str]) -> None:
-    """Warns about ambiguous cron expressions.
-
-    Their weekday numbers may follow Quartz's numbering, which is one higher than cron's. The M in `@every 6M` means
-    minutes, but may have been meant as months.
-    """
-    expressions = list(expressions)
+def warn_about_months(expressions: Iterable[str]) -> None:
+    """Warns about cron expressions such as `@every 6M`, whose M means minutes, but may have been meant as months."""
     for message in filter(None, map(month_warning, expressions)):
         warn(message)
-    for message in filter(None, map(weekday_warning, expressions)):
-        warn(message)
-        # The SDK would log the same warning again, so its logger is disabled until the command ends.
-        quartz.log.disabled = True
-        click.get_current_context().call_on_close(lambda: setattr(quartz.log, "disabled", False))
 
 
 def print_warnings(*_result: object, **_options: object) -> None:

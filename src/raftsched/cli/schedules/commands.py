@@ -23,7 +23,7 @@ from raftsched.cli.schedules.previews import local_plan, local_preview, preview_
 from raftsched.client import CalendarRule
 from raftsched.model.calendars import CalendarUse, calendar_of
 from raftsched.model.cron import parse_cron
-from raftsched.model.cron_input import resolve_expression
+from raftsched.model.cron_input import resolve_new_expression
 from raftsched.model.errors import RaftschedError
 from raftsched.model.recurrence import CronSchedule, Fold, Gap
 from raftsched.model.zones import zone as zone_of
@@ -118,9 +118,9 @@ def next_ticks(
             flag = "--end"
             end_ms = parse_moment_ms(end, time_zone, wall_clock_ms()) if end is not None else None
             wanted = CronSchedule(
-                tuple(resolve_expression(expression, name) for expression in expressions),
+                tuple(resolve_new_expression(expression, name) for expression in expressions),
                 time_zone.key,
-                exclude=tuple(resolve_expression(expression, name) for expression in exclude),
+                exclude=tuple(resolve_new_expression(expression, name) for expression in exclude),
                 gap=Gap[(gap or "shift").upper()],
                 fold=Fold[(fold or "first").upper()],
                 start_ms=start_ms,

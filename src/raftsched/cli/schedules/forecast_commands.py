@@ -20,7 +20,7 @@ from raftsched.cli.schedules.options import parse_time_option
 from raftsched.cli.schedules.previews import instant, local_plan, local_preview, preview_notes
 from raftsched.client import ComparedTick, Job, JobSpec, ScheduleComparison
 from raftsched.common.escapes import escape_controls
-from raftsched.model.cron_input import resolve_expression
+from raftsched.model.cron_input import resolve_new_expression
 from raftsched.model.errors import RaftschedError
 from raftsched.model.phrases import counted
 from raftsched.model.plans import compare_ticks
@@ -97,7 +97,7 @@ def _compare_locally(
     after_ms = round(after.timestamp() * 1000)
     try:
         old, new = (
-            local_plan(CronSchedule((resolve_expression(expression, ""),), tz.key), after_ms)
+            local_plan(CronSchedule((resolve_new_expression(expression, ""),), tz.key), after_ms)
             for expression, tz in zip(expressions, zones, strict=True)
         )
         old_ms, new_ms = old.ticks(after_ms, count), new.ticks(after_ms, count)

@@ -7,7 +7,7 @@ from zoneinfo import ZoneInfo
 import click
 
 from raftsched.cli.option_groups import option_group
-from raftsched.cli.parsing.input_warnings import warn_about_weekdays
+from raftsched.cli.parsing.input_warnings import warn_about_months
 from raftsched.cli.parsing.times import parse_moment_ms
 from raftsched.cli.parsing.values import DURATION, ZONE, Keyword, wall_clock_ms
 from raftsched.cli.printing.output import duration_ms
@@ -21,7 +21,7 @@ _RULES = {"exclude": CalendarRule.EXCLUDE, "next-open-day": CalendarRule.NEXT_OP
 
 def checked_expressions(_context: click.Context, _option: click.Parameter, texts: tuple[str, ...]) -> tuple[str, ...]:
     """Warns about ambiguous cron expressions. This is the click callback of the parameters that take them."""
-    warn_about_weekdays(texts)
+    warn_about_months(texts)
     return texts
 
 

@@ -10,7 +10,7 @@ import click
 from raftsched.cli.apply.report import print_result
 from raftsched.cli.connection import Connection, connects, request_id_option
 from raftsched.cli.jobs.waiting import finish_command, wait_option
-from raftsched.cli.parsing.input_warnings import warn_about_weekdays
+from raftsched.cli.parsing.input_warnings import warn_about_months
 from raftsched.cli.parsing.names import namespace_option, workflow_argument
 from raftsched.cli.parsing.text_files import read_file
 from raftsched.cli.parsing.values import NON_EMPTY
@@ -71,7 +71,7 @@ def create(
         print_and_exit(failure, as_json=connection.as_json)
     except ValueError as error:
         raise click.BadParameter(f"{file}: {error}", param_hint="'FILE'") from None
-    warn_about_weekdays(
+    warn_about_months(
         {text for node in nodes for text in (node.job.cron or "", *node.job.more_crons, *node.job.exclude)}
     )
     with connection.client(namespace) as client:

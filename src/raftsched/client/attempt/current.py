@@ -22,6 +22,12 @@ def add_host(host: Host) -> None:
     _hosts.add(ref(host, _hosts.discard))
 
 
+def run_of(handler: str) -> int | None:
+    """Returns the id of the calling execution if it has this handler, and otherwise None."""
+    context = running.get()
+    return int(context.execution_id) if context is not None and context.handler == handler else None
+
+
 def author_of_save(handler: str) -> int | None:
     """Returns the id of the execution that is saving one of the handler's schedules, 0 for none, or None if unknown.
 

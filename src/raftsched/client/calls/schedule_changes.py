@@ -49,6 +49,19 @@ def _stored_source(change: job_pb2.ScheduleChange) -> RetrySource:
 
 
 async def _change(client: ClientPart, request: job_pb2.ChangeSchedulesRequest) -> Sequence[job_pb2.ScheduleResult]:
+    try:
+        return await _send(client, request)
+    except InvalidField as error:
+        if not error.field.endswith(".saved_by_execution_id"):
+            raise
+    # A node of the previous release takes an author only with a single date.
+    for change in request.changes:
+        if not change.save.HasField("run_at"):
+            change.ClearField("saved_by_execution_id")
+    return await _send(client, request)
+
+
+async def _send(client: ClientPart, request: job_pb2.ChangeSchedulesRequest) -> Sequence[job_pb2.ScheduleResult]:
     if len(request.changes) > 1:
         work_s = _WORK_S * len(request.changes)
         return (await client._mutate(lambda stubs: stubs.jobs.ChangeSchedules, request, work_s)).results

@@ -8,7 +8,6 @@ from typing import cast
 from google.protobuf.message import Message
 
 from raftsched.client.errors import InvalidField
-from raftsched.client.messages import quartz
 from raftsched.client.messages.fields import (
     EPOCH,
     as_duration,
@@ -113,8 +112,6 @@ def _set_cron(cron: job_pb2.Cron, spec: values.JobSpec) -> None:
     assign(cron, "time_zone", spec.time_zone)
     for field, name in (("more_expressions", "more_crons"), ("exclude", "exclude")):
         extend(cron, field, getattr(spec, name), name)
-    for expression in (cron.expression, *cron.more_expressions, *cron.exclude):
-        quartz.warn_once(expression)
     if spec.gap is not GapPolicy.UNSPECIFIED:
         assign(cron, "gap", f"GAP_POLICY_{member_name(GapPolicy, spec.gap, 'gap')}")
     if spec.fold is not FoldPolicy.UNSPECIFIED:

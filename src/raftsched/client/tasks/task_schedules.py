@@ -130,7 +130,8 @@ class NamedSchedule(Generic[P]):
         `start` makes a finished schedule count from zero. A relative `start` or `end` counts from the first call that
         gave that value, so renew a schedule with an absolute `end`.
 
-        With `using(request_id=...)`, the repeat of a call does not undo later calls.
+        With `using(request_id=...)`, the repeat of a call does not undo later calls. A call from a run of the schedule
+        changes nothing if somebody else has removed the schedule.
 
         In Django, the change waits for the commit or goes through the outbox, like a send. The next run then follows
         from the timing alone, without calendars and the stored schedule. An application's own Sender cannot carry the
@@ -155,7 +156,8 @@ class NamedSchedule(Generic[P]):
         job.name, job.payload = self.job_name, payload
         if self._paused is not None:
             change.paused = self._paused
-        if job.HasField("run_at") and (author := current.author_of_save(change.handler)) is not None:
+        author = current.author_of_save(change.handler) if job.HasField("run_at") else current.run_of(change.handler)
+        if author is not None:
             change.saved_by_execution_id = author
         using, source = (self._request_id, self._sender), self._templates.retry_source
         return OutgoingSchedule(self._origin, change, partial(self._spec, payload), *using, source)
@@ -364,6 +366,8 @@ class TaskSchedules(Generic[P]):
 
     def _change(self, name: str, **fields: Any) -> OutgoingSchedule:
         change = job_pb2.ScheduleChange(handler=self.name, name=name, **fields)
+        if change.WhichOneof("action") and (author := current.run_of(self.name)) is not None:
+            change.saved_by_execution_id = author
         return OutgoingSchedule(self._origin, change, None, self._request_id, self._sender)
 
     def _checked(self, name: str, field: str = "name") -> str:

@@ -16,7 +16,7 @@ from raftsched.state.memory.catalog import Schedule
 from raftsched.state.memory.schedule_interning import tick_table
 from raftsched.state.results import Done
 from raftsched.state.rules.creation.checks import check_ticks
-from raftsched.state.rules.occurrences import catch_up, completion, outages
+from raftsched.state.rules.occurrences import calendars, catch_up, completion, outages
 from raftsched.store import keys, rows
 from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys
@@ -56,6 +56,7 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
             return Done()
         context.ticks.append(schedule, before_gap_ms)
     context.ticks.append(schedule, list(command.ticks_ms), omitted=command.omitted, is_final=command.final)
+    calendars.keep_start_offset(context, schedule, command.rules)
     request_stamping(context, schedule)
     _stamp(context, schedule, STAMP_AT_ONCE)
     # Trimming is not worth trying right after an outage, when jobs still wait for old ticks.

@@ -48,6 +48,16 @@ class Schedule:
         return command_pb2.Schedule.FromString(self._serialized)
 
 
+def _offset_field(offset_s: int) -> bytes:
+    return command_pb2.Schedule(start_offset_s=offset_s).SerializeToString()
+
+
+def _identity(serialized: bytes) -> bytes:
+    """Returns a stored schedule as it was interned: without the field that `set_start_offset` has appended."""
+    stored = command_pb2.Schedule.FromString(serialized)
+    return serialized.removesuffix(_offset_field(stored.start_offset_s) if stored.HasField("start_offset_s") else b"")
+
+
 def read_namespace(reader: Reader, name: tuple[int, int]) -> str:
     """Returns the namespace for the (kind, id) of a namespace or concurrency key, or "" if that name is not stored."""
     text = reader.get(reader.tables.interned, keys.interned_text(*name)) or b""
@@ -236,6 +246,14 @@ class Catalog(ProfileCache):
         writer.put_each(self._tables.schedules, schedule_keys, [rows.SCHEDULE.pack(users[one]) + one for one in new])
         return dict(zip(new, map(Schedule, numbers, new), strict=True))
 
+    def set_start_offset(self, schedule: Schedule, offset_s: int) -> None:
+        """Stores the UTC offset of the start in the row of an interval with a time zone."""
+        key = keys.pack_small_id(schedule.id)
+        (value,) = self._writer.get_all(self._tables.schedules, [key])
+        serialized = _identity(value[rows.SCHEDULE.size :]) + _offset_field(offset_s)
+        self._writer.put(self._tables.schedules, key, value[: rows.SCHEDULE.size] + serialized)
+        self._schedules.pop(key, None)
+
     def _new_schedule_ids(self, count: int) -> Sequence[int]:
         numbers = free_ids(self._writer.cursor(self._tables.schedules), self._state.schedules, count)
         self._state.schedules = numbers[-1]
@@ -287,7 +305,7 @@ class Catalog(ProfileCache):
 
     def remove_schedule(self, key: bytes, value: bytes) -> None:
         self._writer.delete(self._tables.schedules, key)
-        self._writer.delete(self._tables.schedule_ids, keys.content(value[rows.SCHEDULE.size :]))
+        self._writer.delete(self._tables.schedule_ids, keys.content(_identity(value[rows.SCHEDULE.size :])))
         self._schedules.pop(key, None)
 
     def remove_name(self, kind: int, number: int, value: bytes) -> None:

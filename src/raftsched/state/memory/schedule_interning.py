@@ -21,6 +21,8 @@ class InternedSchedule:
     # The first tick of a cron schedule after now. None for an interval, or if the tick table does not reach that far.
     first_tick_ms: int | None
     jobs: int
+    # Whether the command's ticks have begun the tick table, because no other job used the schedule.
+    has_new_table: bool = True
 
 
 def tick_table(rules: command_pb2.TickRules, *, is_final: bool = False) -> meta_rows.TickTableRow:
@@ -60,7 +62,7 @@ class ScheduleInterner:
                     if not (may_reuse and self._ticks.reuse(schedule, ticks_ms, rules, now_ms)):
                         self._ticks.replace(schedule, ticks_ms, rules)
                 first_tick_ms = self._ticks.timetable(schedule).after(now_ms)
-            pending.append(InternedSchedule(schedule, first_tick_ms, count))
+            pending.append(InternedSchedule(schedule, first_tick_ms, count, not users_before))
         return pending
 
     def _add_new(

@@ -5,7 +5,7 @@ A *named schedule* is a job with the name "HANDLER@NAME", which an application s
 A *group* is the schedules that have their settings from one version of one task, and that are in one queue.
 
     extras: (job, EXTRA_SCHEDULE_RECORD) -> a serialized internal.v1.ScheduleRecord
-    extras: (job, EXTRA_REMOVED_SCHEDULE) -> empty; the job was removed as a named schedule
+    extras: (job, EXTRA_REMOVED_SCHEDULE) -> empty, or the execution u64 that has removed the job as a named schedule
     meta: (META_SCHEDULE_GROUP, digest of the task, digest of its version, queue) -> the number of records u64
 
 Invariants: a job that is cancelled or retired has no record, and each count is that of the stored records.
@@ -111,8 +111,15 @@ def forget(writer: Writer, packed_job: bytes) -> None:
         _count(writer, ScheduleRecord.FromString(stored).group, -1)
 
 
-def mark_removed(writer: Writer, packed_job: bytes) -> None:
-    writer.put(writer.tables.extras, keys.extra(packed_job, keys.EXTRA_REMOVED_SCHEDULE), b"")
+def mark_removed(writer: Writer, packed_job: bytes, by_execution: int) -> None:
+    """`by_execution` is 0 unless a handler has removed the schedule."""
+    value = keys.pack_id(by_execution) if by_execution else b""
+    writer.put(writer.tables.extras, keys.extra(packed_job, keys.EXTRA_REMOVED_SCHEDULE), value)
+
+
+def remover(reader: Reader, packed_job: bytes) -> int:
+    """Returns the execution whose handler has removed the schedule, or 0."""
+    return int.from_bytes(reader.get(reader.tables.extras, keys.extra(packed_job, keys.EXTRA_REMOVED_SCHEDULE)) or b"")
 
 
 def was_removed(reader: Reader, packed_job: bytes) -> bool:

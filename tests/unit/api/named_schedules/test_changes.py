@@ -58,7 +58,6 @@ async def as_stored(api: Api, name: str, payload: bytes | None, **fields: Any) -
         (save() | {"page_token": "x"}, "page_token"),
         (remove() | {"task_version": "1"}, "task_version"),
         (remove() | {"age": {}}, "age"),
-        (save() | {"saved_by_execution_id": 1}, "saved_by_execution_id"),
         ({"handler": "h", "name": "b", "paused": True, "own_settings": ["queue"]}, "own_settings"),
         (save() | {"own_settings": ["queue"]}, "own_settings"),
         (remove("two\nlines"), "name"),

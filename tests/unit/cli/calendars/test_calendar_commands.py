@@ -4,7 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.client import SyncClient
 from tests.unit.cli.conftest import CommandLine
 from tests.waiting import until
 
@@ -154,10 +153,8 @@ def test_an_expression_of_another_dialect_is_stored_translated(cli: CommandLine)
     assert cli.document("job", "create", "x", "--cron", "rate(2 hours)")["every_ms"] == 7_200_000
 
 
-def test_doubtful_weekday_numbers_get_one_warning(cli: CommandLine, caplog: pytest.LogCaptureFixture) -> None:
-    assert "write MON-FRI" in cli.run("job", "create", "x", "--cron", "0 1 8 ? * 2-6").stderr
-    assert "Quartz" not in caplog.text
-    with SyncClient([cli.nodes]) as client:
-        for _ in range(2):
-            client.create("x", cron="0 2 8 ? * 2-6")
-    assert caplog.text.count("Quartz") == 1
+def test_ambiguous_weekday_numbers_are_refused_even_without_a_cluster(cli: CommandLine) -> None:
+    for command in (("job", "create", "x", "--cron"), ("schedule", "next"), ("schedule", "compare", "@daily")):
+        result = cli.run(*command, "0 1 8 ? * 2-6")
+        assert result.exit_code
+        assert "or MON-FRI if 1 is" in result.stderr

@@ -62,6 +62,14 @@ def remind(*actions: str) -> None:
             raise PermanentError("declined")
 
 
+@app.task(name="renew")
+def renew(removes_itself: bool, is_daily: bool) -> None:
+    if current_context().scheduled_for < MONDAY + DAY:
+        with ThreadPoolExecutor() as web:
+            renew.unschedule("a") if removes_itself else web.submit(renew.unschedule, "a").result()
+    renew.recurring("a", **(DAILY if is_daily else {"run_at": MONDAY + 2 * DAY})).schedule(removes_itself, is_daily)
+
+
 @app.task(name="child")
 def child() -> None: ...
 
@@ -305,3 +313,13 @@ def test_a_new_date_that_has_missed_its_deadline_leaves_the_retry_alone(cluster:
     assert hours(cluster, 5 * HOUR) == [1]
     save(2)
     assert len(hours(cluster, 2 * DAY)) == 1
+
+
+@pytest.mark.parametrize("is_daily", [False, True])
+@pytest.mark.parametrize("removes_itself", [False, True])
+def test_a_run_saves_a_removed_schedule_only_if_it_has_removed_it(
+    cluster: LocalCluster, removes_itself: bool, is_daily: bool
+) -> None:
+    renew.recurring("a", run_at=MONDAY + 9 * HOUR).schedule(removes_itself, is_daily)
+    assert hours(cluster, 10 * HOUR) == [9]
+    assert len([*renew.schedules()]) == removes_itself

@@ -14,7 +14,7 @@ from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.command_pb2 import ScheduleEdit, ScheduleRequest
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import (
     FATAL,
     DisksNearlyFull,
@@ -29,6 +29,7 @@ from raftsched.state.commands import update
 from raftsched.state.commands.create import CheckedJobs, check_create, write_create
 from raftsched.state.commands.ensure import early_tick_of_pruned
 from raftsched.state.commands.named_schedules import saving, stopping
+from raftsched.state.commands.named_schedules.revivals import Revivals
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import ScheduleOutcome, SchedulesChanged
 from raftsched.state.rules import audit
@@ -75,6 +76,9 @@ def apply_change_schedules(context: ApplyContext, command: command_pb2.ChangeSch
     batch, remaining = _Batch(context, command, edits, checked), iter(edits)
     outcomes = [batch.apply(request, [*islice(remaining, request.count)]) for request in requests]
     batch.finish()
+    if context.level >= levels.UNDONE_POSTPONEMENTS:
+        for outcome in outcomes:
+            outcome.leased[:] = [one for one in outcome.leased if not stopping.is_restored(context, one)]
     return SchedulesChanged(outcomes)
 
 
@@ -137,6 +141,7 @@ class _Batch:
         self._context, self._saves, self._refuses_new = context, saves, command.refuses_new
         self._budget, self._reserved_tokens = Budget(context.writer, _BUDGET_ROWS), len(command.requests) + _EDIT_TOKENS
         self._is_spent = False
+        self._revivals = Revivals(context)
         self._new: dict[Name, _Edit] = {}
         names = [one.name for one in edits]
         self._touched: set[Name] = set()
@@ -215,6 +220,11 @@ class _Batch:
     def _apply_edit(self, edit: _Edit, outcome: ScheduleOutcome) -> int:
         """Returns the edit's item of `ScheduleOutcome.found`. An error comes before any write."""
         name, action = edit.name, edit.asked.action
+        author = edit.asked.saved_by
+        if author and action == ScheduleEdit.ACTION_SAVE and self._revivals.is_revival(name, author):
+            self._context.catalog.marks.note_reference_dropped()
+            self._charge(_EDIT_ROWS)
+            return False
         is_first = name not in self._touched
         self._touched.add(name)
         if is_first and action == ScheduleEdit.ACTION_SAVE:
@@ -255,7 +265,11 @@ class _Batch:
         if asked.action == ScheduleEdit.ACTION_REFRESH:
             context.catalog.marks.note_reference_dropped()
         if (found := self._find(edit.name)) is None:
-            return asked.action == ScheduleEdit.ACTION_SAVE and self._add_new(edit)
+            if asked.action != ScheduleEdit.ACTION_SAVE:
+                return False
+            if self._wanted(edit).schedule is None:
+                self._revivals.check_date(edit.name, asked)
+            return self._add_new(edit)
         packed_job, job_row = found
         if asked.action == ScheduleEdit.ACTION_REMOVE:
             self._remove(edit, packed_job, job_row, outcome)
@@ -317,7 +331,7 @@ class _Batch:
         return True
 
     def _remove(self, edit: _Edit, packed_job: bytes, job_row: bytes, outcome: ScheduleOutcome) -> None:
-        outcome.leased += stopping.remove(self._context, edit.name, packed_job, job_row)
+        outcome.leased += stopping.remove(self._context, edit.name, packed_job, job_row, edit.asked.saved_by)
         self._record(edit, "job.cancel", packed_job)
 
     def _remove_all(self, edit: _Edit, outcome: ScheduleOutcome) -> int:

@@ -4,7 +4,8 @@ Saving repeats no past run:
 
 * Only a timing that differs from the one saved before moves the job.
 * A single date in the past runs only if it is later than the date of the last run (last_run.py). Any other new timing
-  replaces a run for the earlier date that has not begun. A new date also ends that run's retries (stopping.py).
+  replaces a run for the earlier date that has not begun. A new date also ends that run's retries, and a
+  date that does not run gives them back (stopping.py).
 * A schedule keeps its count for `max_runs` (courses.py). If it has finished, a higher limit lets it continue.
 """
 
@@ -14,6 +15,7 @@ from raftsched.common.schedule_owners import is_named_schedule
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.command_pb2 import ScheduleRecord
 from raftsched.model.errors import NameTaken, OwnedByOther
+from raftsched.model.recurrence import identity_of
 from raftsched.state.commands import update
 from raftsched.state.commands.named_schedules import courses, last_run, stopping
 from raftsched.state.commands.pause import resume_job, skips_missed_ticks
@@ -169,7 +171,9 @@ def save(context: ApplyContext, one: Save, outcome: ScheduleOutcome) -> bool:
         command.begins_course = _begins_course(context, one)
         keeps_phase = stored and new and stored.every_ms == new.every_ms and not (moves or _is_absolute(wanted.start))
         _set_timing(command, wanted, rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) if keeps_phase else wanted.due_ms)
-        if not is_stale:
+        if is_stale:
+            stopping.restore_retries(context, packed_job, job_row, last_run.date_ms(context, packed_job, job_row))
+        else:
             outcome.leased += _end_former_date(context, one)
         if job_row[rows.JOB_STATE] == rows.JOB_FIRED:
             # An update restarts only a COMPLETED job.
@@ -228,7 +232,7 @@ def _is_used(context: ApplyContext, schedule_key: bytes) -> bool:
 
 def _stored_schedule(context: ApplyContext, job_row: bytes) -> command_pb2.Schedule | None:
     key = job_row[rows.JOB_SCHEDULE]
-    return context.catalog.schedule(key).message if key != rows.NO_SCHEDULE else None
+    return identity_of(context.catalog.schedule(key).message) if key != rows.NO_SCHEDULE else None
 
 
 def _changes_payload(context: ApplyContext, packed_job: bytes, wanted: Wanted) -> bool:

@@ -5,7 +5,7 @@ so does a flow that has begun. A removed job is pruned, and is cancelled after t
 overlap policy of a new schedule with that name.
 
 A new single date ends the former date's run in the same way, unless that run is the save's *author*: its handler has
-saved the next date of a chain.
+saved the next date of a chain. If the new date is taken back in time, the run keeps its retries.
 
 Each function returns the leased executions, which only their workers can keep from starting.
 """
@@ -13,6 +13,7 @@ Each function returns the leased executions, which only their workers can keep f
 from collections.abc import Iterable
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.cancelled_backlog import stop_runs
 from raftsched.state.context import ApplyContext
@@ -32,12 +33,16 @@ _AGE_ERROR_MS = 2_000
 _LEASED = (ExecutionState.LEASED, ExecutionState.RUNNING)
 
 
-def remove(context: ApplyContext, name: Name, packed_job: bytes, job_row: bytes) -> list[CancelNeedsWorker]:
+def remove(
+    context: ApplyContext, name: Name, packed_job: bytes, job_row: bytes, author: int
+) -> list[CancelNeedsWorker]:
+    """`author` is the execution whose handler removes the schedule, or 0."""
+    author = author if context.level >= levels.FINAL_REMOVALS else 0
     declared = command_pb2.Declaration(
         kind=RESOURCE_KIND_JOB, namespace=name[0], name=name[1], id=keys.unpack_id(packed_job), count=1
     )
     declarations.forget(context, key := declared_keys.key_of(declared))
-    schedule_records.mark_removed(context.writer, packed_job)
+    schedule_records.mark_removed(context.writer, packed_job, author)
     if job_row[rows.JOB_STATE] == rows.JOB_FIRED:
         # Otherwise the job would not be cancelled, because the state of a fired one-off follows from its execution.
         job_table.put(context.writer, packed_job, job_row := rows.changed_job(job_row, state=rows.JOB_COMPLETED))
@@ -52,7 +57,7 @@ def remove(context: ApplyContext, name: Name, packed_job: bytes, job_row: bytes)
     pruning.prune(context, declared)
     leased = []
     for job, row in job_table.get_many(context.writer, map(keys.pack_id, retiring_ids(context.writer, key))):
-        schedule_records.mark_removed(context.writer, job)
+        schedule_records.mark_removed(context.writer, job, author)
         leased += stop_unfinished(context, job, row)
     return leased
 
@@ -95,6 +100,25 @@ def end_retries(
         else:
             cancellation.cancel_execution(context, execution_key, execution_row)
     return _leases_among(leased)
+
+
+def restore_retries(context: ApplyContext, packed_job: bytes, job_row: bytes, date_ms: int) -> None:
+    """Undoes `end_retries` for the unfinished run of this date. The flag of a pause has no lower bound, and stays."""
+    if context.level < levels.UNDONE_POSTPONEMENTS or packed_job not in context.cancelling:
+        return
+    newest, oldest = cancellation.flagged_range(context, packed_job)
+    for execution_key, execution_row in _scheduled_runs(context, packed_job, job_row) if oldest else ():
+        if execution_key <= newest and rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) == date_ms:
+            # The flag's timer is still set, so the flag stays, even if it covers nothing.
+            cancellation.cancel_when_leased(
+                context, packed_job, keys.pack_id(keys.unpack_id(execution_key) - 1) + oldest
+            )
+
+
+def is_restored(context: ApplyContext, leased: CancelNeedsWorker) -> bool:
+    """Whether a later edit of the command has restored a run that an earlier one has ended."""
+    execution_row = context.executions.get(execution_key := keys.pack_id(leased.execution))
+    return execution_row is not None and cancellation.may_continue(context, execution_key, execution_row)
 
 
 def dates_of_authors(

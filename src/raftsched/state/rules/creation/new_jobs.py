@@ -13,6 +13,7 @@ from raftsched.state.results import JobsCreated
 from raftsched.state.rules import traces
 from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.metrics import stored_counts
+from raftsched.state.rules.occurrences import calendars
 from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.jobs import job_table, payloads
 from raftsched.store.records import trace_rows
@@ -33,9 +34,13 @@ def intern_schedules(
     """Interns the command's schedules, and returns them in order. An item is None if no job uses that schedule."""
     if not command.schedules:
         return []
-    return context.schedules.intern(
+    interned = context.schedules.intern(
         command, Counter(jobs.schedules), context.now_ms, was_rewound=bool(context.rewind.epoch)
     )
+    for new, one in zip(command.schedules, interned, strict=True):
+        if one and one.has_new_table:
+            calendars.keep_start_offset(context, one.schedule, new.rules)
+    return interned
 
 
 def write_jobs(

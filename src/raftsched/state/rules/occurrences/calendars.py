@@ -6,11 +6,13 @@ from functools import lru_cache
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.calendars import Calendar, CalendarUse, calendar_of
 from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.model.recurrence import CronSchedule
 from raftsched.model.zones import TZDATA, ZoneData
 from raftsched.state.context import ApplyContext
+from raftsched.state.memory.catalog import Schedule
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.jobs.calendar_rows import calendar_record
@@ -51,6 +53,12 @@ def tick_rules(schedule: CronSchedule, calendars_version: int, zones: ZoneData =
     """Returns the versions of the time zone database and of the calendars that ticks computed now would depend on."""
     database = "" if schedule.time_zone == "UTC" else zones.version
     return command_pb2.TickRules(time_zone_database=database, calendars_version=calendars_version)
+
+
+def keep_start_offset(context: ApplyContext, schedule: Schedule, rules: command_pb2.TickRules) -> None:
+    """Stores the offset that these ticks of an interval were computed with, so that later ones keep the local time."""
+    if rules.HasField("start_offset_s") and context.level >= levels.LOCAL_INTERVAL_STARTS:
+        context.catalog.set_start_offset(schedule, rules.start_offset_s)
 
 
 def calendar_finder(view: View) -> FindCalendar:
