@@ -123,14 +123,22 @@ class WorkerSession:
 
     async def lease(self) -> HandlerCall | None:
         """Leases the next execution and returns its pending call; None if the node has nothing for this worker."""
+        while has_ready(self._node, self._worker):
+            if await self._lease_next() is not None or self._failure is None:
+                return self._call
+        return None
+
+    async def _lease_next(self) -> HandlerCall | None:
+        """Also returns None if the worker has failed the attempt without a call, and has then set `_failure`."""
         core = self._node.core
-        if not has_ready(self._node, self._worker):
-            return None
         self._call, self._result, self._failure, self._wants_lease = None, b"", None, True
         self.send(worker_pb2.WorkerMessage(credit=worker_pb2.Credit(total=self._leased + 1)))
         await self._until_quiet()
         if self._call is None:
             core.quiesce()
+            await self._until_quiet()
+        if self._call is None and self._session.ack_buffer.pending:
+            self._session.ack_buffer.flush()
             await self._until_quiet()
         # API reads see applied entries only once the store has committed them, so this makes all changes so far visible
         # to the handler's own API calls.

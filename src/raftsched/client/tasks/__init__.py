@@ -3,7 +3,7 @@
 * `app`: the `@app.task` decorator. `settings`: its keyword arguments.
 * `codec`: validates arguments and results, and converts them to and from JSON. `json_type` checks that a value arrives
   equal, with the help of `differences` and `layout`. Only these four files use Pydantic.
-* `body`: calls the task's function in a worker.
+* `body`: calls the task's function in a worker. `limits`: the settings that a worker enforces on every job.
 * `sending`: delivers a task's jobs to the cluster.
 * `schedules`: registers the recurring jobs of tasks with `cron` or `every`. `names` has the packages of tasks,
   and puts their names into errors.

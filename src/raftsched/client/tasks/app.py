@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, overload
 from raftsched.client.errors import InvalidField
 from raftsched.client.tasks.body import Body, default_name
 from raftsched.client.tasks.connection import Connection
+from raftsched.client.tasks.limits import TaskLimits
 from raftsched.client.tasks.named_schedules import OutgoingSchedule, asubmit_many, submit_many
 from raftsched.client.tasks.schedules import Registrar
 from raftsched.client.tasks.sending import Origin, Sender
@@ -125,7 +126,13 @@ class TaskApp(Origin):
             task: Task[..., Any] = Task(self, body, {**settings, "queue": queue})
             self._with_time_zone(task.schedule)
             self._add_task(
-                body, queue, process=process, inline=inline, keep_success_output=keep_success_output, strict=strict
+                body,
+                queue,
+                task._limits,
+                process=process,
+                inline=inline,
+                keep_success_output=keep_success_output,
+                strict=strict,
             )
             self._tasks[task.name] = task
             if task.schedule is not None:
@@ -215,7 +222,15 @@ class TaskApp(Origin):
         return partial(_inherit, tuple(self._tasks), pickle.dumps(connection))
 
     def _add_task(
-        self, body: Body, queue: str, *, process: bool, inline: bool, keep_success_output: bool, strict: bool | None
+        self,
+        body: Body,
+        queue: str,
+        limits: TaskLimits,
+        *,
+        process: bool,
+        inline: bool,
+        keep_success_output: bool,
+        strict: bool | None,
     ) -> None:
         """Registers the task's handler."""
         raise NotImplementedError

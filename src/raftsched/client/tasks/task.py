@@ -19,6 +19,7 @@ from raftsched.client.messages.fields import build, checked_request_id, require
 from raftsched.client.messages.task_payloads import known_tasks
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.cancels import CancelById, CancelByKey, OutgoingCancel
+from raftsched.client.tasks.limits import TaskLimits
 from raftsched.client.tasks.own_jobs import OneTasksClient, job_of_task
 from raftsched.client.tasks.sending import NotSentYet, Origin, Outgoing, Sender
 from raftsched.client.tasks.settings import (
@@ -62,6 +63,7 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
         # Which of the application's retry policies the sends of this copy of the task get, if they have no other.
         self._default_source = default_source(settings)
         self._templates = Templates(TaskDefaults(self.name, settings, origin, self._default_source), settings, ())
+        self._limits = TaskLimits.of(settings, origin._default_retry.usual)
         known_tasks[self.name] = body
         _defined[self.name] = self
 
@@ -139,16 +141,18 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
                 task's own settings have changed. Settings that are given here must be the same.
             job_name: A name that is unique among the namespace's unfinished jobs.
             sender: Overrides the application's sender.
-            settings: See JobSpec. `retry=None` means the application's default, even if the task has a policy.
-                Labels are merged with the task's own labels. `depends_on` also takes handles, and
-                raises NotSentYet for a handle whose job is still deferred. `key` also takes a function with the task's
-                parameters. `key=None` drops the task's job key together with the key's settings.
+            settings: See JobSpec. `retry=None` means the application's default. A task's `at_most_once`, run timeout
+                and fewer attempts cannot be removed, because its worker enforces them on a job that names none. Labels
+                are merged with the task's own labels. `depends_on` also takes handles, and raises NotSentYet for a
+                handle whose job is still deferred. `key` also takes a function with the task's parameters. `key=None`
+                drops the task's job key together with the key's settings.
         """
         require_known(settings, SendSettings.__optional_keys__)
         given: dict[str, Any] = {**settings} if job_name is None else {**settings, "name": job_name}
         if isinstance(given.get("depends_on"), Iterator):
             # Copy the iterator, because `job_message` below, which validates the settings, would exhaust it.
             given["depends_on"] = tuple(given["depends_on"])
+        self._limits.refuse_lifting(given, self._origin._default_retry.usual)
         other = copy.copy(self)
         other._settings = self._settings | given
         if given.get("key", "") is None:

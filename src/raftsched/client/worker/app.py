@@ -23,6 +23,7 @@ from raftsched.client.messages.default_retry import DefaultRetry
 from raftsched.client.messages.fields import as_duration, require
 from raftsched.client.tasks.app import TaskApp
 from raftsched.client.tasks.body import Body
+from raftsched.client.tasks.limits import TaskLimits
 from raftsched.client.tasks.schedules import Registrar, keep_trying
 from raftsched.client.tasks.task_schedules import warn_of_stale_schedules
 from raftsched.client.transport.addresses import chosen_addresses
@@ -540,10 +541,18 @@ class App(TaskApp):
             self._link.reconfigure(self.queues, self.concurrency)
 
     def _add_task(
-        self, body: Body, queue: str, *, process: bool, inline: bool, keep_success_output: bool, strict: bool | None
+        self,
+        body: Body,
+        queue: str,
+        limits: TaskLimits,
+        *,
+        process: bool,
+        inline: bool,
+        keep_success_output: bool,
+        strict: bool | None,
     ) -> None:
         self._handlers.add_task(
-            body, process=process, inline=inline, keep_success_output=keep_success_output, strict=strict
+            body, limits, process=process, inline=inline, keep_success_output=keep_success_output, strict=strict
         )
         self._add_queue(queue)
 

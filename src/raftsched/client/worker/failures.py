@@ -13,7 +13,7 @@ from raftsched.client.worker.logs import FailureLog
 from raftsched.client.worker.stacks import Raised, TracedFailure, user_frames
 
 _SHUTDOWN_CLASS = "raftsched.Shutdown"
-_OUTCOME_UNKNOWN_CLASS = "raftsched.OutcomeUnknown"
+OUTCOME_UNKNOWN_CLASS = "raftsched.OutcomeUnknown"
 # The snooze that releases the lease of a handler that was stopped because its session lapsed.
 LAPSE_REPORT = Report(
     "the worker had no contact with the cluster", classes=(_SHUTDOWN_CLASS,), retry_after_ms=1, snooze=True
@@ -27,7 +27,7 @@ def timeout_report(timeout_ms: int) -> Report:
 def outage_report(grace_ms: int) -> Report:
     """Returns the failure of a run that starts at most once, and was stopped at the end of its grace time."""
     cause = f"the worker had no contact with the cluster for the grace time of {grace_ms} ms"
-    return Report(f"outcome unknown: {cause}, and stopped the handler", True, (_OUTCOME_UNKNOWN_CLASS,))
+    return Report(f"outcome unknown: {cause}, and stopped the handler", True, (OUTCOME_UNKNOWN_CLASS,))
 
 
 def shutdown_report(error: BaseException | None) -> Report:

@@ -12,6 +12,7 @@ from typing import Any
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
 from raftsched.client.tasks.body import Body
+from raftsched.client.tasks.limits import TaskLimits
 from raftsched.client.worker.hooks import Hook
 from raftsched.client.worker.middleware import Middleware, check_middleware, wrap_in_middleware
 from raftsched.client.worker.signatures import with_two_arguments
@@ -46,6 +47,8 @@ class Handler:
     # Whether the output of a successful attempt is stored too.
     keep_success_output: bool = False
     is_strict: bool = True
+    # None for a plain handler, and for a task without any.
+    limits: TaskLimits | None = None
 
 
 class HandlerRegistry:
@@ -130,7 +133,14 @@ class HandlerRegistry:
         )
 
     def add_task(
-        self, body: Body, *, process: bool, inline: bool, keep_success_output: bool = False, strict: bool | None = None
+        self,
+        body: Body,
+        limits: TaskLimits,
+        *,
+        process: bool,
+        inline: bool,
+        keep_success_output: bool,
+        strict: bool | None,
     ) -> None:
         """Registers a task's body as a handler. Raises InvalidField, like `add`."""
         self.check_name(body.name)
@@ -141,6 +151,7 @@ class HandlerRegistry:
             mode,
             keep_success_output=keep_success_output,
             is_strict=strict is not False,
+            limits=limits or None,
         )
 
     def add_middleware(self, middleware: Middleware) -> None:

@@ -15,8 +15,9 @@ from typing import Protocol
 from raftsched.client.attempt.dedup import HandlerCalls
 from raftsched.client.attempt.notes import Notes
 from raftsched.client.context import Context
-from raftsched.client.messages.failure_reports import Report
+from raftsched.client.messages.failure_reports import PlainFailure, Report
 from raftsched.client.messages.lease_block import LeaseBlock
+from raftsched.client.tasks.limits import TaskLimits
 from raftsched.client.worker.handlers import Handler
 from raftsched.client.worker.stopping import StoppingHandlers
 from raftsched.v1 import execution_pb2, worker_pb2
@@ -87,16 +88,29 @@ class HeldLeaseBlock(LeaseBlock):
         super().__init__(batch, received_ms=received_ms, settings=settings)
         # `handlers[i]` runs the executions whose job settings are `settings[i]`.
         self.handlers = handlers
+        # By the same index, the limits of tasks that this worker must enforce. `settings` includes them.
+        self.limits = {
+            at: limits
+            for at, handler in handlers.items()
+            if handler.limits is not None and (limits := handler.limits.left_open_by(self.settings[at]))
+        }
+        if self.limits:
+            self.settings = {
+                **self.settings,
+                **{at: one.added_to(self.settings[at]) for at, one in self.limits.items()},
+            }
         self.ack_buffer = ack_buffer
         self.session = session
         self.calls = calls
         # Whether any execution starts at most once, and the indexes of all whose claim the cluster has granted.
         self.has_at_most_once = any(one.at_most_once_grace_ms for one in self.settings.values())
         self.claimed: set[int] = set()
-        # The ids of the executions that need a call to the cluster before their handler: a claim, or their journal.
+        # The ids of the executions that need more than a call of their handler: a claim, their journal, or a refusal.
         self.with_prelude = self.journaled
         if self.has_at_most_once:
             self.with_prelude |= {one for index, one in enumerate(self.ids) if self.grace_ms(index)}
+        if self.limits and self.attempts:
+            self.with_prelude |= {one for index, one in enumerate(self.ids) if self._is_surplus(index)}
         # When the lease block arrived, by the monotonic clock. The worker counts run timeouts from this time.
         self.received_s = received_s
         # The index of the next execution for `RunnerPool` to take. Each lower index has started, was dropped, or is
@@ -122,6 +136,29 @@ class HeldLeaseBlock(LeaseBlock):
 
     def handler(self, index: int) -> Handler:
         return self.handlers[self.settings_indexes[index] if self.settings_indexes else 0]
+
+    def limits_of(self, index: int) -> TaskLimits | None:
+        return self.limits.get(self.settings_indexes[index] if self.settings_indexes else 0)
+
+    def _is_surplus(self, index: int) -> bool:
+        limits = self.limits_of(index)
+        return limits is not None and bool(self.attempts) and self.attempts[index] > limits.max_attempts > 0
+
+    def refuse_surplus_attempt(self, index: int) -> None:
+        """Raises PlainFailure beyond the task's attempts, as after a last one that the cluster itself has failed."""
+        if self.limits and self._is_surplus(index):
+            allowed = self.settings_of(index).max_attempts
+            raise PlainFailure(
+                f"the handler was not called, because its task has max_attempts={allowed}", permanent=True
+            )
+
+    def fail(self, context: Context, ended_ms: int, report: Report) -> Report:
+        """Buffers an attempt's failure or snooze, and returns it as the task's limits have changed it."""
+        _, index = context.location
+        if (limits := self.limits_of(index)) is not None:
+            report = limits.enforce(report, context.attempt, is_claimed=index in self.claimed)
+        self.ack_buffer.failed(self, self.ids[index], context.started_ms, ended_ms, report)
+        return report
 
     def grace_ms(self, index: int) -> int:
         """Returns the grace time of an execution that starts at most once, and 0 for any other."""

@@ -724,6 +724,7 @@ class RunnerPool:
     async def _call(self, handler: Handler, context: Context) -> object:
         block, index = context.location
         assert isinstance(block, HeldLeaseBlock)
+        block.refuse_surplus_attempt(index)
         claim = partial(claim_start, block, index, context) if block.grace_ms(index) else None
         if handler.mode is Mode.PROCESS:
             return await self._processes.run(handler.function, context, handler.process_hooks, claim)
@@ -740,7 +741,6 @@ class RunnerPool:
             self._ended_outputs.add(runner.block.token, runner.block.ids[runner.index], output)
 
     def _failed(self, runner: Runner, context: Context, error: BaseException, ended_ms: int) -> None:
-        block, index = runner.block, runner.index
         if self._closing and isinstance(error, asyncio.CancelledError | GeneratorExit):
             # The handler did not fail: the event loop is shutting down. The execution runs again once the session ends.
             context.mark_stopped(StopReason.SHUTDOWN)
@@ -750,23 +750,22 @@ class RunnerPool:
         _send_notes(runner, context, with_output=not report.snooze, precedes_failure=True)
         # Buffer the failure before logging it. Logging runs user code (filters and the error's `__str__`), which may
         # raise.
-        block.ack_buffer.failed(block, block.ids[index], context.started_ms, ended_ms, report)
-        self._failures.add(block, context, error, report)
+        report = runner.block.fail(context, ended_ms, report)
+        self._failures.add(runner.block, context, error, report)
 
     def _release(self, runner: Runner, context: Context, error: BaseException | None) -> None:
         """Snoozes an execution that was stopped for SHUTDOWN, which counts as neither a failure nor a lost lease."""
         self._unreleased.remove(runner)
         self._end_output(runner, context)
         _send_notes(runner, context, precedes_failure=True)
-        block, report = runner.block, shutdown_report(context.suspension or error)
-        block.ack_buffer.failed(block, context.execution_id, context.started_ms, _wall_ms(), report)
+        runner.block.fail(context, _wall_ms(), shutdown_report(context.suspension or error))
 
     def _fail_running(self, runner: Runner, context: Context, report: Report, reason: StopReason) -> None:
         block, index = runner.block, runner.index
         block.ack_buffer.stopping.add(block.token, block.ids[index], is_awaited=False)
         # The cluster enforces the time limit too, in case this report does not reach it in time.
         _send_notes(runner, context, precedes_failure=True)
-        block.ack_buffer.failed(block, block.ids[index], context.started_ms, _wall_ms(), report)
+        block.fail(context, _wall_ms(), report)
         self._stop(runner, context, reason)
 
 

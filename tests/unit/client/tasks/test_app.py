@@ -186,8 +186,8 @@ def test_a_rollout_of_another_default_policy(cluster: LocalCluster) -> None:
     old = deploy(App(application="shop", retry=RetryPolicy(max_attempts=3)))
     old.recurring("ada", cron="0 1 * * *").schedule("schedule")
     (nightly,) = cluster.jobs("nightly")
-    new = deploy(App(application="shop"))
-    assert [(job.id, job.retry.max_attempts) for job in cluster.jobs("nightly")] == [(nightly.id, 10)]
+    new = deploy(App(application="shop", retry=replace(LONG_RETRY, max_attempts=12)))
+    assert [(job.id, job.retry.max_attempts) for job in cluster.jobs("nightly")] == [(nightly.id, 12)]
 
     # A job has the policy of the process that has sent it first, whichever process runs it.
     sent = {name: task.using(request_id=name).send(name) for name, task in (("old", old), ("new", new))}
@@ -201,7 +201,7 @@ def test_a_rollout_of_another_default_policy(cluster: LocalCluster) -> None:
 
     assert [one.job.retry.max_attempts for one in new.schedules()] == [3]
     assert new.refresh_schedules().changed == 1
-    assert [one.job.retry.max_attempts for one in new.schedules()] == [10]
+    assert [one.job.retry.max_attempts for one in new.schedules()] == [12]
     # A rollback restores the earlier policy.
     assert old.refresh_schedules().changed == 1
     assert [one.job.retry.max_attempts for one in old.schedules()] == [3]
