@@ -44,7 +44,7 @@ class RetentionSettings:
     age_ms: int = DEFAULT_AGE_MS
     # The number of each job's newest executions that are kept; 0 means no limit.
     executions: int = 0
-    # How long request ids are kept after the first request; 0 means forever.
+    # How long request ids are kept after the first request, or after its one-offs' due time; 0 means forever.
     request_id_age_ms: int = DEFAULT_REQUEST_ID_AGE_MS
     # An alarm is raised above this number of dead letters; 0 disables it. The quota discards none of them.
     dead_letter_quota: int = DEFAULT_DEAD_LETTER_QUOTA

@@ -79,7 +79,7 @@ def apply_create_jobs(
         raise
     created = write_create(context, checked)
     known = idempotency_keys.Known(command.fingerprint, created.job_ids, created.merged, checksum)
-    idempotency_keys.remember(context, command.key_namespace, command.key, known)
+    idempotency_keys.remember(context, command.key_namespace, command.key, known, checked.jobs)
     return created
 
 

@@ -68,7 +68,7 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
             else Known(fingerprints[number], range(job, job + 1))
             for number, job, is_merged in zip(new.values(), job_ids, merged, strict=True)
         ]
-        idempotency_keys.remember_each(context, [*new], requests)
+        idempotency_keys.remember_each(context, [*new], requests, made)
         known.update(zip(new, requests, strict=True))
     # With job keys, every replica needs the results, since the audit record names the jobs that absorbed sends.
     if not (context.is_own or sends):

@@ -169,7 +169,7 @@ class _Creation:
             for one, result, payload in zip(requests, made, checked.jobs.payloads, strict=True)
         ]
         tags = [one.asked.id_tags for one in requests]
-        idempotency_keys.remember_each(context, [one.key for one in requests], known, tags)
+        idempotency_keys.remember_each(context, [one.key for one in requests], known, checked.jobs, tags)
         # Adjacent requests with the same caller, namespace and name share an audit record.
         labels = [(one.audit, bool(one.schedule)) for one in requests]
         for (audited, has_schedule), run in groupby(zip(labels, made, strict=True), itemgetter(0)):

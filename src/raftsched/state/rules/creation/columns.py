@@ -38,6 +38,10 @@ class JobColumns:
     # Each job's trace context. If this is empty, all jobs have that of the command.
     traces: Sequence[str] = ()
 
+    def one_off_due_ms(self) -> list[int]:
+        """Returns each job's due time, or 0 for a job with a schedule."""
+        return [0 if schedule else due_ms for schedule, due_ms in zip(self.schedules, self.due_ms, strict=True)]
+
     def some(self, numbers: Sequence[int]) -> "JobColumns":
         """Returns the jobs at these zero-based positions."""
         return JobColumns(

@@ -5,15 +5,20 @@ An idempotency key is here the `request_id` of a create, not the key of the same
 Each key is stored with a fingerprint (a hash) of its request, which detects reuse of the key for a different request.
 Other calls keep their keys in the same table through `put`, and retention expires them all by age. Most keys that
 an SDK has generated leave much earlier; see generated_ids.py.
+
+The age of a create's key that its caller has chosen counts from the latest due time of its one-offs, if that is still
+to come. Otherwise a repeat could create a second job while the first one waits.
 """
 
 import zlib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import JobsCreated, KeyConflict
 from raftsched.state.rules import timed_keys
+from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.requests import generated_ids
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
@@ -66,8 +71,14 @@ def find(context: ApplyContext, namespace: str, key: str) -> Known | None:
     return Known.unpack(value) if value is not None else None
 
 
-def remember(context: ApplyContext, namespace: str, key: str, known: Known) -> None:
-    put(context, keys.idempotency(namespace, key), known.pack(context.now_ms), key)
+def remember(context: ApplyContext, namespace: str, key: str, known: Known, jobs: JobColumns) -> None:
+    """Records the request that has created these jobs."""
+    due_ms = max(jobs.one_off_due_ms()) if _has_later_jobs(context, jobs) else 0
+    put(context, keys.idempotency(namespace, key), known.pack(context.now_ms), key, due_ms)
+
+
+def _has_later_jobs(context: ApplyContext, jobs: JobColumns) -> bool:
+    return max(jobs.due_ms) > context.now_ms and context.level >= levels.REQUEST_IDS_FROM_DUE_TIME
 
 
 def find_each(context: ApplyContext, wanted: Sequence[bytes]) -> dict[bytes, Known]:
@@ -76,17 +87,27 @@ def find_each(context: ApplyContext, wanted: Sequence[bytes]) -> dict[bytes, Kno
 
 
 def remember_each(
-    context: ApplyContext, own: Sequence[bytes], requests: Sequence[Known], tags: Sequence[bytes] = ()
+    context: ApplyContext, own: Sequence[bytes], requests: Sequence[Known], jobs: JobColumns, tags: Sequence[bytes] = ()
 ) -> None:
-    """Records one request for each key in `own`. They come from `keys.idempotency`, and `tags` from `tags_of`."""
-    put_each(context, own, [one.pack(context.now_ms) for one in requests], tags)
+    """Records one request for each of the jobs. `own` comes from `keys.idempotency`, and `tags` from `tags_of`."""
+    due_ms = jobs.one_off_due_ms() if not (tags and all(tags)) and _has_later_jobs(context, jobs) else ()
+    put_each(context, own, [one.pack(context.now_ms) for one in requests], tags, due_ms)
 
 
-def put_each(context: ApplyContext, own: Sequence[bytes], values: Sequence[bytes], tags: Sequence[bytes]) -> None:
+def put_each(
+    context: ApplyContext,
+    own: Sequence[bytes],
+    values: Sequence[bytes],
+    tags: Sequence[bytes],
+    due_ms: Sequence[int] = (),
+) -> None:
     """Like `put`, for many unused keys, with the tags of their request ids."""
     context.writer.put_many(context.tables.idempotency, own, values)
     prefix = keys.idempotency_time(context.now_ms, b"")
     index_keys = [prefix + key for key in own]
+    for at, one_ms in enumerate(due_ms):
+        if one_ms > context.now_ms and not (tags and tags[at]):
+            index_keys[at] = keys.idempotency_time(one_ms, own[at])
     if any(tags):
         context.writer.put_many(context.tables.idempotency, index_keys, generated_ids.note(context, own, tags))
     else:
@@ -105,16 +126,17 @@ def first_job(view: View, namespace: str, key: str) -> int | None:
     return Known.unpack(value).job_ids[0] if value is not None else None
 
 
-def put(context: ApplyContext, key: bytes, value: bytes, request_id: str) -> None:
-    """Writes the row of an unused key, and indexes it by the current time for expiry."""
+def put(context: ApplyContext, key: bytes, value: bytes, request_id: str, due_ms: int = 0) -> None:
+    """Writes the row of an unused key, and indexes it for expiry: by now, or for a chosen id by a later `due_ms`."""
     context.writer.put(context.tables.idempotency, key, value)
     tags = generated_ids.tags_of(request_id)
     (tag,) = generated_ids.note(context, [key], [tags]) if tags else (b"",)
-    context.writer.put(context.tables.idempotency, keys.idempotency_time(context.now_ms, key), tag)
+    since_ms = context.now_ms if tags else max(context.now_ms, due_ms)
+    context.writer.put(context.tables.idempotency, keys.idempotency_time(since_ms, key), tag)
 
 
 def forget_old(context: ApplyContext, before_ms: int, limit: int) -> int:
-    """Deletes up to `limit` keys that were stored before `before_ms`, and returns their number."""
+    """Deletes up to `limit` keys whose age counts from before `before_ms`, and returns their number."""
     end = keys.idempotency_time(max(before_ms, 0), b"")
     found = timed_keys.find_before(context, context.tables.idempotency, end, limit)
     generated_ids.forget(context, found)
@@ -123,5 +145,5 @@ def forget_old(context: ApplyContext, before_ms: int, limit: int) -> int:
 
 
 def oldest_ms(context: ApplyContext) -> int | None:
-    """Returns the time at which the oldest key was stored, or None if there are no keys."""
+    """Returns the time from which the oldest key's age counts, or None if there are no keys."""
     return timed_keys.oldest_ms(context, context.tables.idempotency)
