@@ -44,6 +44,11 @@ class Deferral(JobKeys):
         if execution.state == "RUNNING" and (job.limits_overlap or self._successors(job)):
             self._counts_for[execution] = {job}
         super()._end(execution, state, counted_as)
+        for later in () if job.unfinished else self._successors(job):
+            if job in later.replayed_predecessors:
+                later.replayed_predecessors.remove(job)
+                for jobs in (self._counts_for.get(one, set()) for one in self.stopping):
+                    jobs |= {later} if job in jobs else set()
 
     def _cancel_finished_retirees(self, among: Iterable[Job]) -> bool:
         for one in self.stopping:
@@ -59,13 +64,13 @@ class Deferral(JobKeys):
 
     def _must_wait(self, execution: Execution) -> bool:
         job = execution.job
-        ahead = {*self._deferred([*_linked_predecessors(job), job, *self._successors(job)])} - {execution}
+        ahead = {*self._deferred([*job.linked_predecessors, job, *self._successors(job)])} - {execution}
         return job.limits_overlap and bool(ahead or not self._has_place(execution))
 
     def _has_place(self, execution: Execution) -> bool:
         for job in (execution.job, *self._successors(execution.job)):
             runs = {run for run in map(_run_of, job.overlapping) if not run.is_deferred} - {execution}
-            counted = {job, *_linked_predecessors(job)}
+            counted = {job, *job.linked_predecessors}
             is_stopping = any(counted & self._counts_for.get(one, set()) for one in self.stopping)
             if job.limits_overlap and (runs or is_stopping):
                 return False
@@ -75,11 +80,7 @@ class Deferral(JobKeys):
         return [one for job in jobs for one in job.unfinished if one.is_deferred]
 
     def _successors(self, job: Job) -> list[Job]:
-        return [one for one in self.present() if job in _linked_predecessors(one)]
-
-
-def _linked_predecessors(job: Job) -> list[Job]:
-    return [one for one in job.predecessors if not one.has_finished_retiring]
+        return [one for one in self.present() if job in one.linked_predecessors]
 
 
 def _run_of(overlapping: Execution) -> Execution:

@@ -239,8 +239,12 @@ class Execution:
 
     @property
     def is_cut_off(self) -> bool:
-        """Whether a cancel has reached its job or its tree."""
-        return self.job.is_cancelled or self.family.is_cancelled or self.job.is_spawn_cancelled
+        """Whether a cancel has reached its tree, or its job. A retired job keeps its dead letters."""
+        return (
+            (self.job.is_cancelled and not self.job.is_retired)
+            or self.family.is_cancelled
+            or self.job.is_spawn_cancelled
+        )
 
     @property
     def refuses_replay(self) -> bool:
@@ -298,6 +302,8 @@ class Job:
     # The earlier jobs of its name. Their executions count for its overlap policy.
     predecessors: list["Job"] = field(default_factory=list)
     replaced_by: "Job | None" = None
+    # The cancelled jobs that it has replaced, and that have an unfinished replay.
+    replayed_predecessors: list["Job"] = field(default_factory=list)
     # Upstreams whose results retention had removed before this job was created.
     lost_results: list["Job"] = field(default_factory=list)
     executions: list[Execution] = field(default_factory=list)
@@ -349,13 +355,14 @@ class Job:
         return [one for one in self.executions if one.state not in ENDS]
 
     @property
+    def linked_predecessors(self) -> list["Job"]:
+        """The jobs whose runs count for its overlap policy: retiring ones, and cancelled ones with a replay."""
+        retiring = [job for job in self.predecessors if not job.has_finished_retiring]
+        return [*retiring, *(job for job in self.replayed_predecessors if job not in retiring)]
+
+    @property
     def overlapping(self) -> list[Execution]:
-        return [
-            one
-            for job in (self, *self.predecessors)
-            if job is self or not job.has_finished_retiring
-            for one in (*job.unfinished, *job.parents_of_orphans)
-        ]
+        return [one for job in (self, *self.linked_predecessors) for one in (*job.unfinished, *job.parents_of_orphans)]
 
     @property
     def limits_overlap(self) -> bool:

@@ -167,7 +167,7 @@ class Model:
         return job.state not in (*ENDS, "COMPLETED")
 
     def cancel(self, job: Job) -> bool:
-        if not job.is_cancelled:
+        if not job.is_cancelled or job.unfinished:
             if job.refuses_cancel or job.is_finished:
                 return False
             self.stop(job)
@@ -184,6 +184,8 @@ class Model:
     def stop(self, job: Job) -> None:
         """Cancels a job by force. A job that has had its only run keeps the state of that run."""
         if job.is_cancelled:
+            for replay in job.unfinished:
+                self._end(replay, "CANCELLED")
             return
         self.cancel_backfill(job)
         # Downstreams learn of the dropped occurrences only through the cancel.
@@ -327,8 +329,13 @@ class Model:
         fresh = Execution(execution.job, execution.time_ms, execution.payload, execution.has_own_payload)
         fresh.is_triggered = execution.is_triggered
         fresh.progress = execution.progress if keep_progress else None
-        own, present = execution.spec, execution.job.spec
-        spec = replace(own, handler=present.handler, at_most_once=own.at_most_once or present.at_most_once)
+        job = latest = execution.job
+        while latest.successor:
+            latest = latest.successor
+        if job.is_cancelled and latest is not job and job not in latest.linked_predecessors:
+            latest.replayed_predecessors.append(job)
+        at_most_once = any(one.spec.at_most_once for one in (execution, job, latest))
+        spec = replace(execution.spec, handler=latest.spec.handler, at_most_once=at_most_once)
         self._start(replace(fresh, spec=spec, may_begin=False))
         return True
 
@@ -649,7 +656,8 @@ class Model:
                 for step in jobs
             ):
                 for step in jobs:
-                    self.stop(step)
+                    # Unlike a person's cancel, this one leaves the dead letters their children.
+                    Model.stop(self, step)
                     step.has_finished_retiring = True
                 return True
         return False

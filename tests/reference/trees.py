@@ -123,7 +123,7 @@ class Trees(Journals):
                 return None
             execution = next(iter(runs or job.executions[-1:] * job.has_fired), None)
         signals, is_triggered = (execution or job).signals, execution and execution.is_triggered
-        has_ended = job.is_cancelled or (execution and (execution.is_cut_off or not execution.is_open))
+        has_ended = (execution.is_cut_off or not execution.is_open) if execution else job.is_cancelled
         if name in signals or has_ended:
             return False if (execution.visible_signals if is_triggered else signals).get(name) == value else None
         signals[name] = value

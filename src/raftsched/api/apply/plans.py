@@ -6,7 +6,6 @@ name to its jobs, and names its owner. The owner is an *application*, a name tha
 resources. Pruning removes the resources that the application owns but no longer lists.
 """
 
-from collections import Counter
 from dataclasses import dataclass, field
 
 from raftsched.api.apply.differences import difference
@@ -15,18 +14,14 @@ from raftsched.common.schedule_owners import application_of
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OwnedByOther
 from raftsched.state.queries.jobs import get_job
-from raftsched.state.queries.search.executions import dead_letters_by_job
 from raftsched.state.rules.executions.unfinished import is_unstarted
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
-from raftsched.store.jobs import declared_keys, job_table, retirement_flags, schedule_records
+from raftsched.store.jobs import declared_keys, retirement_flags, schedule_records
 from raftsched.store.jobs.declarations import get_declaration, guard
 from raftsched.v1 import apply_pb2
 
 _DIFFERENCES_MAX = 100
-# A plan warns of the dead letters that can no longer be replayed after the change. To count them, it reads only this
-# many of the namespace's newest dead letters.
-_DEAD_LETTERS_MAX = 10_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,10 +64,6 @@ class PlanContext:
     # The ids of the jobs that the request prunes, and (below) of those that the plans so far replace.
     pruned: set[int] = field(default_factory=set)
     replaced: set[int] = field(default_factory=set)
-    # The names of the resources that differ from the request, but that an earlier copy of it has applied already.
-    skipped: list[str] = field(default_factory=list)
-    # A cache of dead letter counts, by namespace and then by job id.
-    _dead_letters: dict[str, Counter[int]] = field(default_factory=dict)
 
     @classmethod
     def of(cls, request: apply_pb2.ApplyRequest, view: View, now_ms: int) -> "PlanContext":
@@ -83,18 +74,6 @@ class PlanContext:
         if name in self.calendars:
             return self.calendars[name]
         return self.view.get(self.view.tables.calendars, keys.calendar(namespace, name))
-
-    def dead_letters_lost(self, namespace: str, jobs: range) -> int:
-        """Counts the dead letters that can no longer be replayed once these jobs are retired.
-
-        Retirement ends by cancelling the job, and a cancelled job's dead letters cannot be replayed. A one-off that has
-        fired is not cancelled, so its dead letter is not counted.
-        """
-        if jobs and namespace not in self._dead_letters:
-            self._dead_letters[namespace] = dead_letters_by_job(self.view, namespace, _DEAD_LETTERS_MAX)
-        counts = {keys.pack_id(job): count for job in jobs if (count := self._dead_letters[namespace][job])}
-        found = job_table.get_many(self.view, counts)
-        return sum(counts[key] for key, row in found if row[rows.JOB_STATE] not in (rows.JOB_FIRED, rows.JOB_CANCELLED))
 
     def affected_downstreams(self, namespace: str, jobs: range, *, prunes: bool) -> list[int]:
         """Returns the downstream jobs outside this request that lose an upstream when `jobs` are retired.
@@ -213,8 +192,6 @@ class Plan:
         if left := ctx.affected_downstreams(declared.namespace, self.retiring_jobs, prunes=self.change.prunes):
             # The field name "followers" is released, and is stored in audit records. It means downstream jobs.
             result.differences.insert(0, difference("followers", ", ".join(map(str, left)), "lose this upstream"))
-        if lost := ctx.dead_letters_lost(declared.namespace, self.retiring_jobs):
-            result.differences.insert(0, difference("dead_letters", f"{lost} to replay", "only to discard"))
         del result.differences[_DIFFERENCES_MAX:]
         self.writes |= bool(result.differences or self.change.WhichOneof("op") or self.change.prunes)
         if self.writes:

@@ -1,8 +1,8 @@
 """Determines whether a dead letter can be replayed, so that `raftsched why` suggests only commands that will work.
 
-A dead letter cannot be replayed once it has been discarded or replayed, once its job is cancelled or deleted, or once
-its tree of parents and children is cancelled. Nor can it be replayed while a newer job with its job key waits. A dead
-letter that later work has superseded should not be.
+A dead letter cannot be replayed once it has been discarded or replayed, once its job is deleted, or cancelled other
+than by a deployment, or once its tree of parents and children is cancelled. Nor can it be replayed while a newer job
+with its job key waits. A dead letter that later work has superseded should not be.
 """
 
 from raftsched.api.explain.context import ExplainContext
@@ -18,7 +18,8 @@ from raftsched.store import keys, rows
 from raftsched.store.executions import superseded, trees
 from raftsched.store.executions.replays import latest_replay
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs import key_rows
+from raftsched.store.jobs import job_table, key_rows
+from raftsched.store.jobs.retired_replays import takes_replays
 from raftsched.v1.execution_pb2 import ExecutionFilter
 
 # The budget of the search for similar dead letters, in cost units of roughly one microsecond.
@@ -35,7 +36,7 @@ def dead_letter_advice(ctx: ExplainContext, record: ExecutionRecord, error_class
     if ctx.job_state(row.job) is None:
         return "its job was deleted, so it cannot be replayed", ctx.details_command(row.job)
     if _is_cancelled_or_gone(ctx, row.job):
-        remedy = "its job was cancelled, replaced or pruned, so it cannot be replayed; make up for it with a new run"
+        remedy = "its job was cancelled, so it cannot be replayed; make up for it with a new run"
         return f"{remedy}, then discard it", f"dead-letter discard {record.id}"
     if _is_in_cancelled_tree(ctx, row.job, record.id):
         remedy = "its tree of jobs was cancelled, so it cannot be replayed; discard it"
@@ -78,7 +79,9 @@ def may_succeed(ctx: ExplainContext, execution: int) -> bool:
     record = get_execution(ctx.view, latest_replay(ExecutionReader(ctx.view), execution)[0])
     if record is None or record.row.replayed_as == rows.DISCARDED or record.row.status == ExecutionState.CANCELLED:
         return False
-    return not (_is_cancelled_or_gone(ctx, record.row.job) or _is_in_cancelled_tree(ctx, record.row.job, record.id))
+    # A cancelled job's late replay does not reach its downstreams.
+    is_over = ctx.job_state(record.row.job) in (None, rows.JOB_CANCELLED)
+    return not (is_over or _is_in_cancelled_tree(ctx, record.row.job, record.id))
 
 
 def _is_in_cancelled_tree(ctx: ExplainContext, job: int, execution: int) -> bool:
@@ -91,7 +94,8 @@ def _waiting_with_same_key(ctx: ExplainContext, job: int, profile: int) -> int:
 
 
 def _is_cancelled_or_gone(ctx: ExplainContext, job: int) -> bool:
-    return ctx.job_state(job) in (None, rows.JOB_CANCELLED)
+    job_row = job_table.get(ctx.view, packed_job := keys.pack_id(job))
+    return job_row is None or not takes_replays(ctx.view, ctx.machine.level, packed_job, job_row)
 
 
 def _jobs_of_unreplayable(ctx: ExplainContext, namespace: str, group: str) -> set[int]:

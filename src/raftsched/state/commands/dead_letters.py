@@ -22,11 +22,13 @@ from raftsched.state.rules.job_keys import holders, places
 from raftsched.state.rules.job_keys.decision import tenant_of
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.rules.occurrences import deferral, overlap
+from raftsched.state.rules.replacement import late_replays
 from raftsched.state.rules.retention import kept_children
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import families, superseded, trees
 from raftsched.store.executions.replays import keeps_payload
 from raftsched.store.jobs import job_table, key_rows, movable_payloads, payloads
+from raftsched.store.jobs.retired_replays import takes_replays
 from raftsched.v1 import event_pb2, execution_pb2, worker_pb2
 
 # The most bytes of large payloads that one command copies.
@@ -142,9 +144,9 @@ def _check(
         raise IllegalTransition("this dead letter was discarded", field=field, execution=execution)
     if replayed_as:
         return
-    job_row = job_rows.get(execution_row[rows.EXECUTION_JOB])
+    job_row = job_rows.get(packed_job := execution_row[rows.EXECUTION_JOB])
     # If the job's row is missing, the job was deleted and its history is still being removed.
-    if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+    if job_row is None or not takes_replays(context.writer, context.level, packed_job, job_row):
         raise IllegalTransition("the job of this execution is cancelled or deleted", field=field, execution=execution)
     if trees.refuses_replay(
         context.writer,
@@ -231,6 +233,7 @@ def _start_replay(
     packed_job = execution_row[rows.EXECUTION_JOB]
     has_own = keeps_payload(execution_row)
     present = current_handler.profile_for(context, job_rows[packed_job], execution_row, takes_payload=not has_own)
+    present = late_replays.pass_to_successor(context, job_rows[packed_job], execution_row, present)
     cause = execution_pb2.EXECUTION_CAUSE_REPLAY
     payload_key = movable_payloads.key_of(writer, execution_key)
     started = overlap.start(

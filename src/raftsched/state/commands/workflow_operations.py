@@ -25,6 +25,7 @@ from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, job_table, retirement_flags, schedule_records
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.dependency_rows import Work, WorkKind
+from raftsched.store.jobs.retired_replays import keeps_dead_letters
 from raftsched.v1 import execution_pb2, worker_pb2
 
 
@@ -84,7 +85,7 @@ def _apply_action(
             context.graph.add(Work(WorkKind.EVALUATE, job))
         operation_queue.wake_retirement(context, packed_job)
     else:
-        _cancel(context, packed_job, job_row)
+        _cancel(context, packed_job, job_row, is_retirement=bool(operation.declaration))
         if schedule_records.was_removed(context.writer, packed_job):
             # The last run of a removed schedule may have left a dead letter.
             cancelled_backlog.stop_runs(context, packed_job, job_row)
@@ -92,7 +93,7 @@ def _apply_action(
             delete.remove_job(context, packed_job, job_table.get_all(context.writer, [packed_job])[0])
 
 
-def _cancel(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
+def _cancel(context: ApplyContext, packed_job: bytes, job_row: bytes, *, is_retirement: bool) -> None:
     """Cancels a job and its executions, even running ones.
 
     A one-off job that has fired is not set to CANCELLED itself, because its state follows from its execution's.
@@ -101,9 +102,12 @@ def _cancel(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     executions, has_older = unfinished.in_flight(context, packed_job, job_row)
     for execution_key, execution_row in executions:
         revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
-    cancelling.cancel_below_job(context, packed_job)
+    # A retirement has searched the whole history for work, and leaves the dead letters their children.
+    is_idle = is_retirement and not executions and keeps_dead_letters(context.writer, context.level, packed_job)
+    if not is_idle:
+        cancelling.cancel_below_job(context, packed_job)
     if job_row[rows.JOB_STATE] not in (rows.JOB_FIRED, rows.JOB_CANCELLED):
-        if has_older:
+        if has_older and not is_idle:
             cancellation.cancel_older(context, packed_job)
         cancellation.set_cancelled(context, packed_job, job_row)
 

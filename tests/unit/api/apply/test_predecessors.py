@@ -195,20 +195,6 @@ async def test_why_does_not_wait_for_a_root_that_was_not_triggered(api: Api, sdk
     assert "the run of" not in explanation.summary
 
 
-@pytest.mark.parametrize("after", [[], [WIDER], [flow()]])
-@pytest.mark.parametrize("dry_run", [False, True])
-async def test_an_apply_counts_the_dead_letters_that_it_makes_unreplayable(
-    api: Api, sdk: Client, after: list[WorkflowSpec], dry_run: bool
-) -> None:
-    once = JobSpec("b", name="once", delay=MINUTE)
-    await outcomes(sdk, [flow(), once])
-    for _ in range(2):
-        run_all(api, 60, failing=["b"])
-    results = await sdk.apply(after, application="shop", prune=True, dry_run=dry_run)
-    reported = {one.name: differences(one).get("dead_letters") for one in results}
-    assert reported == {"once": None, "w": None if after == [flow()] else ("2 to replay", "only to discard")}
-
-
 @pytest.mark.parametrize("root", [{"cron": "* * * * *"}, {"delay": MINUTE}])
 @pytest.mark.parametrize("replays_first", [False, True])
 async def test_a_pruned_workflow_drops_a_replay_only_with_the_waiting_ticks(

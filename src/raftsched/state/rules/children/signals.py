@@ -25,6 +25,7 @@ from raftsched.store.executions.replays import latest_replay
 from raftsched.store.executions.signal_rows import Receiver
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import is_recurring
+from raftsched.store.jobs.retired_replays import keeps_dead_letters
 from raftsched.store.records import tombstones
 
 _ENCODING_MAX = 0xFF
@@ -58,12 +59,12 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
         parents.family_for(context, execution, execution_row) if execution_row and (recurs or is_triggered) else None
     )
     seen = signal_rows.find(writer, job, family, command.signal)
-    if seen and not (seen.is_shared and _can_run(context, job_row, execution)):
+    if seen and not (seen.is_shared and _can_run(context, job, job_row, execution)):
         if signal_rows.value_at(writer, seen.key) != value:
             run = {"execution_id": str(execution)} if is_triggered else {}
             raise SignalConflict(field="signal", signal=command.signal, **run)
         return Signalled(job, existed=True)
-    if not _can_run(context, job_row, execution):
+    if not _can_run(context, job, job_row, execution):
         subject = "execution" if command.execution else "job"
         raise JobStateForbids(f"The {subject} has ended, so it takes no more signals.")
     if signal_rows.is_full(writer, key := signal_rows.signal_key(job, family.id if family else 0, command.signal)):
@@ -150,9 +151,11 @@ def _stored_value(command: command_pb2.SignalJob) -> bytes:
     return bytes((command.encoding,)) + command.value
 
 
-def _can_run(context: ApplyContext, job_row: bytes, execution: int) -> bool:
+def _can_run(context: ApplyContext, job: int, job_row: bytes, execution: int) -> bool:
     """Whether the execution, or else the one-off job, is unfinished or can be replayed."""
-    if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+    if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED and not (
+        execution and keeps_dead_letters(context.writer, context.level, keys.pack_id(job))
+    ):
         return False
     if not execution and job_row[rows.JOB_STATE] != rows.JOB_FIRED:
         return True

@@ -39,12 +39,14 @@ Invariants:
 6. A recurring predecessor's outcomes count as the successor's for the successor's downstreams. The exception is the new
    workflow's steps, because a replaced workflow finishes its runs with its old steps.
 7. An apply does not start a job that it is ending: only upstream successes start a SUPPRESSED job.
+8. A retired job's dead letters can be replayed, even once it is cancelled.
 
 In this package:
 
 * `replacing` and `pruning` make the two transitions, and `retired` writes the flag.
 * `retirement` waits for the remaining work, and decides when to cancel.
 * `overlap_links` links predecessors to successors, for invariant 5.
+* `late_replays` does so for the replays of invariant 8, and gives them the successor's handler and queue.
 * `instance_transfer` and `upstream_successors` move a downstream job's partly counted ticks to its successor.
 
 Elsewhere in the state machine:

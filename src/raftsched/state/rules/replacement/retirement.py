@@ -25,7 +25,7 @@ from raftsched.state.rules.executions.revoke import revoke
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.jobs import declarations, operation_queue
 from raftsched.state.rules.occurrences import overlap, predecessor_runs
-from raftsched.state.rules.replacement import instance_transfer, overlap_links
+from raftsched.state.rules.replacement import instance_transfer, late_replays, overlap_links
 from raftsched.state.rules.stopping import pausing
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys, job_table, predecessors, retirement_flags
@@ -75,6 +75,8 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, _status: 
     """
     for _, execution_row in ended.items if context.successors else ():
         start_queued_successors(context, execution_row[rows.EXECUTION_JOB])
+    for packed_job in sorted(set(ended.batch.packed_jobs())) if context.successors else ():
+        late_replays.on_execution_ended(context, packed_job)
     writer, table, prefix = context.writer, context.tables.declared, declared_keys.AWAITED_EXECUTIONS
     if not writer.has_rows(table, prefix):
         return

@@ -25,6 +25,7 @@ from raftsched.store.executions import families, journals
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs import job_table, retirement_flags, schedule_records
 from raftsched.store.jobs.backfill_rows import running_backfills
+from raftsched.store.jobs.retired_replays import takes_replays
 from raftsched.store.meta import meta_keys
 from raftsched.v1 import event_pb2, execution_pb2, worker_pb2
 
@@ -42,10 +43,13 @@ class CancellableJob(NamedTuple):
 
 
 def find_cancellable(context: ApplyContext, packed_job: bytes, job_row: bytes) -> CancellableJob | None:
-    """Returns the job with its unfinished executions; None if it is cancelled or has nothing left to run."""
-    if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+    """Returns the job with its unfinished executions; None if it has nothing left to run."""
+    if not takes_replays(context.writer, context.level, packed_job, job_row):
         return None
     in_flight, has_older = unfinished.in_flight(context, packed_job, job_row)
+    if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+        # These are late replays; see replacement/late_replays.py.
+        return CancellableJob(packed_job, job_row, in_flight, has_older=False) if in_flight else None
     # Only a search of the whole history can show that nothing is left.
     has_work = in_flight or has_older or predecessor_runs.has_stalled_queue(context, packed_job)
     is_over = job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_COMPLETED) and not has_work
@@ -70,7 +74,8 @@ def cancel_unstarted(context: ApplyContext, job: CancellableJob, revoked: Contai
             cancel_execution(context, execution_key, execution_row)
     if job.has_older:
         cancel_older(context, job.packed_job)
-    set_cancelled(context, job.packed_job, job.job_row)
+    if job.job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
+        set_cancelled(context, job.packed_job, job.job_row)
 
 
 def set_cancelled(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
