@@ -1001,7 +1001,7 @@ type Job struct {
 	// The job key, up to 200 characters. Among the jobs with the same namespace, handler and key, at most one has begun
 	// and at most one waits. A job waits until its first lease, and has begun from then until it ends. `if_waiting` and
 	// `if_running` decide whether a create makes a job, or is merged into one of these two. Only for one-off jobs without
-	// a name, upstreams or a parent.
+	// a name, upstreams or a parent. A create fails with JOB_KEY_TAKEN while another tenant's job has the key.
 	Key string `protobuf:"bytes,58,opt,name=key,proto3" json:"key,omitempty"`
 	// Input only, and only with a key.
 	IfWaiting IfWaiting `protobuf:"varint,59,opt,name=if_waiting,json=ifWaiting,proto3,enum=raftsched.v1.IfWaiting" json:"if_waiting,omitempty"`

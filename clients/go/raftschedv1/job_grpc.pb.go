@@ -83,7 +83,8 @@ type JobServiceClient interface {
 	TriggerJob(ctx context.Context, in *TriggerJobRequest, opts ...grpc.CallOption) (*TriggerJobResponse, error)
 	// Moves a one-off that has not fired to another time.
 	RescheduleJob(ctx context.Context, in *RescheduleJobRequest, opts ...grpc.CallOption) (*RescheduleJobResponse, error)
-	// Removes a job with its history. Fails with FAILED_PRECONDITION while one of its executions is leased or running.
+	// Removes a job with its history and descendants. Fails with FAILED_PRECONDITION while one of its executions is
+	// leased or running.
 	DeleteJob(ctx context.Context, in *DeleteJobRequest, opts ...grpc.CallOption) (*DeleteJobResponse, error)
 	// Returns the times at which a job would run, without registering it.
 	PreviewSchedule(ctx context.Context, in *PreviewScheduleRequest, opts ...grpc.CallOption) (*PreviewScheduleResponse, error)
@@ -343,7 +344,8 @@ type JobServiceServer interface {
 	TriggerJob(context.Context, *TriggerJobRequest) (*TriggerJobResponse, error)
 	// Moves a one-off that has not fired to another time.
 	RescheduleJob(context.Context, *RescheduleJobRequest) (*RescheduleJobResponse, error)
-	// Removes a job with its history. Fails with FAILED_PRECONDITION while one of its executions is leased or running.
+	// Removes a job with its history and descendants. Fails with FAILED_PRECONDITION while one of its executions is
+	// leased or running.
 	DeleteJob(context.Context, *DeleteJobRequest) (*DeleteJobResponse, error)
 	// Returns the times at which a job would run, without registering it.
 	PreviewSchedule(context.Context, *PreviewScheduleRequest) (*PreviewScheduleResponse, error)

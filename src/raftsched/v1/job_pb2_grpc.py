@@ -244,7 +244,8 @@ class JobServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def DeleteJob(self, request, context):
-        """Removes a job with its history. Fails with FAILED_PRECONDITION while one of its executions is leased or running.
+        """Removes a job with its history and descendants. Fails with FAILED_PRECONDITION while one of its executions is
+        leased or running.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

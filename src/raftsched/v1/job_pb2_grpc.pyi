@@ -76,7 +76,9 @@ class JobServiceStub:
     RescheduleJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.RescheduleJobRequest, _job_pb2.RescheduleJobResponse]
     """Moves a one-off that has not fired to another time."""
     DeleteJob: _grpc.UnaryUnaryMultiCallable[_job_pb2.DeleteJobRequest, _job_pb2.DeleteJobResponse]
-    """Removes a job with its history. Fails with FAILED_PRECONDITION while one of its executions is leased or running."""
+    """Removes a job with its history and descendants. Fails with FAILED_PRECONDITION while one of its executions is
+    leased or running.
+    """
     PreviewSchedule: _grpc.UnaryUnaryMultiCallable[_job_pb2.PreviewScheduleRequest, _job_pb2.PreviewScheduleResponse]
     """Returns the times at which a job would run, without registering it."""
     ChangeSchedules: _grpc.UnaryUnaryMultiCallable[_job_pb2.ChangeSchedulesRequest, _job_pb2.ChangeSchedulesResponse]
@@ -140,7 +142,9 @@ class JobServiceAsyncStub(JobServiceStub):
     RescheduleJob: _aio.UnaryUnaryMultiCallable[_job_pb2.RescheduleJobRequest, _job_pb2.RescheduleJobResponse]  # type: ignore[assignment]
     """Moves a one-off that has not fired to another time."""
     DeleteJob: _aio.UnaryUnaryMultiCallable[_job_pb2.DeleteJobRequest, _job_pb2.DeleteJobResponse]  # type: ignore[assignment]
-    """Removes a job with its history. Fails with FAILED_PRECONDITION while one of its executions is leased or running."""
+    """Removes a job with its history and descendants. Fails with FAILED_PRECONDITION while one of its executions is
+    leased or running.
+    """
     PreviewSchedule: _aio.UnaryUnaryMultiCallable[_job_pb2.PreviewScheduleRequest, _job_pb2.PreviewScheduleResponse]  # type: ignore[assignment]
     """Returns the times at which a job would run, without registering it."""
     ChangeSchedules: _aio.UnaryUnaryMultiCallable[_job_pb2.ChangeSchedulesRequest, _job_pb2.ChangeSchedulesResponse]  # type: ignore[assignment]
@@ -285,7 +289,9 @@ class JobServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _job_pb2.DeleteJobRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_job_pb2.DeleteJobResponse, _abc.Awaitable[_job_pb2.DeleteJobResponse]]:
-        """Removes a job with its history. Fails with FAILED_PRECONDITION while one of its executions is leased or running."""
+        """Removes a job with its history and descendants. Fails with FAILED_PRECONDITION while one of its executions is
+        leased or running.
+        """
 
     @_abc_1.abstractmethod
     def PreviewSchedule(

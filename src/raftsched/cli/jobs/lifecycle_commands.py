@@ -100,7 +100,7 @@ def resume(
 def delete(
     connection: Connection, job_id: tuple[int | str, ...], name: str | None, namespace: str, request_id: str | None
 ) -> None:
-    """Delete a job with its history and dead letters.
+    """Delete a job with its history, dead letters and descendants.
 
     The command is refused while an execution of the job is leased or running. Pause a busy recurring job first.
 

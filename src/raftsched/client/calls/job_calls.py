@@ -86,7 +86,7 @@ class JobCalls(ClientPart):
         return convert.job_value(response.job)
 
     async def delete(self, job_id: int | str, *, request_id: str | None = None) -> None:
-        """Deletes the job with its history, and frees its name immediately. Safe to repeat.
+        """Deletes the job with its history and descendants, and frees its name immediately. Safe to repeat.
 
         Raises JobStateForbids while one of its executions is leased or running, and JobNotFound.
         """

@@ -60,7 +60,12 @@ const KINDS = {
   PAUSE_JOBS: { verb: "Pause", noun: "job", effect: "They do not fire until they are resumed.", final: false },
   RESUME_JOBS: { verb: "Resume", noun: "paused job", effect: "Each job applies its catch-up policy.", final: false },
   CANCEL_JOBS: { verb: "Cancel", noun: "job", effect: "They never run again.", final: true },
-  DELETE_JOBS: { verb: "Delete", noun: "job", effect: "Their history and their children are also deleted permanently.", final: true },
+  DELETE_JOBS: {
+    verb: "Delete",
+    noun: "job",
+    effect: "Their history and their children are also deleted permanently.",
+    final: true,
+  },
 };
 
 /**
