@@ -53,8 +53,8 @@ def follow_time(world: World) -> None:
         # A timeout is due work like a retry, so a full queue may defer it.
         if not (may_wait and seen.executions[one.id].waiting):
             one.state = "WAITING"
-    model.end_handovers(lambda one: not (may_wait and seen.executions[one.id].state == "FAILED"))
     model.advance_backfills()
+    model.end_handovers(lambda one: not (may_wait and seen.executions[one.id].state == "FAILED"))
     model.propagate_all()
     while due := [job for job in model.due() if not stays_unfired(job)]:
         model.fire(min(due, key=firing_order))

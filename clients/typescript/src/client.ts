@@ -193,7 +193,9 @@ export class Client extends Channels {
     checkType("options", options, "an object");
     const { requestId, signal, timeoutMs, executionId, paused, ...settings } = options;
     const { namespace, change } = named.saveOf(name, task.handler, scheduleOptionsOf(task, payload, settings), paused);
-    return named.saved(await named.change(this, task, change, { namespace, requestId, signal, timeoutMs, executionId }));
+    return named.saved(
+      await named.change(this, task, change, { namespace, requestId, signal, timeoutMs, executionId }),
+    );
   }
 
   /**
@@ -213,12 +215,20 @@ export class Client extends Channels {
   }
 
   /** Removes a named schedule and its dead letters, and returns whether it existed. A running attempt finishes. */
-  async unschedule(task: Task<unknown> | string, name: string, options: NameOptions & named.Author = {}): Promise<boolean> {
+  async unschedule(
+    task: Task<unknown> | string,
+    name: string,
+    options: NameOptions & named.Author = {},
+  ): Promise<boolean> {
     return (await named.change(this, task, { name, action: { case: "remove", value: true } }, options)).existed;
   }
 
   /** Removes the schedules whose names begin with `prefix`, which must end in "/", and returns their number. */
-  async unscheduleAll(task: Task<unknown> | string, prefix: string, options: NameOptions & named.Author = {}): Promise<number> {
+  async unscheduleAll(
+    task: Task<unknown> | string,
+    prefix: string,
+    options: NameOptions & named.Author = {},
+  ): Promise<number> {
     checkType("prefix", prefix, "a string");
     if (!prefix.endsWith("/")) throw invalid("prefix", 'must end in "/", so that "7/" does not match "70/"');
     return await this.requestIds.during(async (nextId) => {

@@ -4,7 +4,12 @@ import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { timestampDate } from "@bufbuild/protobuf/wkt";
 import type { CallOptions, Channels } from "./channels.js";
 import { invalid, RaftschedError } from "./errors.js";
-import { type ChangeSchedulesResponse, JobService, ScheduleChangeSchema, type ScheduleResult } from "./gen/raftsched/v1/job_pb.js";
+import {
+  type ChangeSchedulesResponse,
+  JobService,
+  ScheduleChangeSchema,
+  type ScheduleResult,
+} from "./gen/raftsched/v1/job_pb.js";
 import { type JobOptions, jobOf } from "./job-options.js";
 import { checkMessage, checkType } from "./options.js";
 import type { SendOptions, Task } from "./task.js";

@@ -51,7 +51,9 @@ test("the pages of a removal share one request id", async () => {
 test("a change names its run, unless the node takes that only with a date", async () => {
   const field = "changes[1].saved_by_execution_id";
   const refusal = Object.assign(new RaftschedError(3, "INVALID_FIELD", "no"), { field });
-  const [client, requests] = scripted(({ changes }, calls) => (calls > 1 ? { results: changes } : Promise.reject(refusal)));
+  const [client, requests] = scripted(({ changes }, calls) =>
+    calls > 1 ? { results: changes } : Promise.reject(refusal),
+  );
   const both = [{ runAt: new Date() }, { cron: "@daily" }].map((timing) => ({ name: "a", payload: {}, ...timing }));
   await client.scheduleMany(remind, both, { executionId: 7n });
   await client.scheduleMany(remind, both);
