@@ -105,7 +105,7 @@ async def test_a_repeated_update_is_recognised_though_the_node_rewrote_its_expre
 
 async def test_a_new_worker_runs_jobs_whose_results_are_awaited(client: Client) -> None:
     queue = client.namespace
-    worker = Worker(client.addresses, queues=[queue], concurrency=4)
+    worker = Worker(client.addresses, namespace=client.namespace, queues=[queue], concurrency=4)
 
     @worker.handler("echo")
     async def echo(_context: Context, payload: bytes) -> bytes:
@@ -121,6 +121,21 @@ async def test_a_new_worker_runs_jobs_whose_results_are_awaited(client: Client) 
         assert [await client.wait_result(job, DEADLINE_S) for job in jobs] == payloads
         with pytest.raises(WaitTimeout):
             await client.wait_result(foreign, 0)
+
+
+async def test_a_new_worker_runs_no_job_of_another_namespace(client: Client) -> None:
+    queue, ran = f"shared-{client.namespace}", []
+    worker = Worker(client.addresses, namespace=client.namespace, queues=[queue])
+    worker.handler("note")(lambda context: ran.append(context.namespace))
+    foreign = await client.create("note", queue=queue, namespace="production")
+    async with serving(worker):
+        for _ in range(5):
+            await client.wait_result(await client.create("note", queue=queue), DEADLINE_S)
+    assert ran == [client.namespace] * 5
+    owner = Worker(client.addresses, namespace="production", queues=[queue])
+    owner.handler("note")(lambda context: context.attempt)
+    async with serving(owner):
+        assert await client.wait_result(foreign, DEADLINE_S) == b"1"
 
 
 async def test_a_field_that_the_previous_release_lacks_is_named(mixed: MixedCluster) -> None:
