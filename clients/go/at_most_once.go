@@ -6,11 +6,21 @@ import (
 	"fmt"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	pb "raftsched/raftschedv1"
 )
 
 // A start claim is repeated after this long, so that the timeouts of its attempts stay short during an outage.
 const claimTimeout = 10 * time.Second
+
+// The cluster extends this time until the execution has ended.
+const keepStartRecord = 10 * time.Second
+
+const outcomeUnknownClass = "raftsched.OutcomeUnknown"
+
+var errHadBegun = Permanent(WithClass(errors.New("outcome unknown: this attempt had begun under an earlier lease, and its "+
+	"task has AtMostOnce.\nThe work may be done, partly done or not done. Check that before a replay."), outcomeUnknownClass))
 
 // errHandedBack returns a lease whose token stays listed in heartbeats, so that the cluster would not take it back.
 var errHandedBack = WithClass(snooze(errors.New("the worker's session was not renewed in time"), 0), shutdownClass)
@@ -18,7 +28,7 @@ var errHandedBack = WithClass(snooze(errors.New("the worker's session was not re
 // startsOnce reports whether the lease is for a run that starts at most once, and has asked for its start claim.
 func (l *lease) startsOnce() bool { return l.grace > 0 && l.stop != nil }
 
-// claimStart claims the start of the attempt (rule W52). The handler may be called only if it returns nil.
+// claimStart claims the start of the attempt (rules W52 and W63). The handler may be called only if it returns nil.
 func (s *session) claimStart(ctx context.Context, l *lease) error {
 	err := s.requestClaim(ctx, l)
 	if errors.Is(err, Reason("LEASE_OVER")) {
@@ -38,7 +48,12 @@ func (s *session) claimStart(ctx context.Context, l *lease) error {
 
 // requestClaim repeats the claim until the cluster grants or refuses it, or the lease is stopped.
 func (s *session) requestClaim(ctx context.Context, l *lease) error {
-	request := &pb.ClaimRequest{Namespace: l.Namespace, ExecutionId: l.ID, Token: l.Token, StartsAttempt: true}
+	request := &pb.ClaimRequest{Namespace: l.Namespace, ExecutionId: l.ID, Token: l.Token, StartsAttempt: !l.hasTasksAtMostOnce()}
+	if l.hasTasksAtMostOnce() {
+		// The cluster would lease this attempt again, so the next worker must find a record of its start.
+		request.Key, request.RecordsStart = fmt.Sprintf("%d/attempt/%d", l.ID, l.Attempt), true
+		request.Keep = durationpb.New(keepStartRecord)
+	}
 	for pause := firstPause; ; pause = backOff(ctx, pause) {
 		callCtx, cancel := context.WithTimeout(ctx, claimTimeout)
 		claim, err := pb.NewDedupServiceClient(s.client).Claim(callCtx, request)
@@ -47,7 +62,9 @@ func (s *session) requestClaim(ctx context.Context, l *lease) error {
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case err == nil && !claim.Claimed:
+		case err == nil && request.RecordsStart && claim.OwnerToken != l.Token:
+			return errHadBegun
+		case err == nil && request.StartsAttempt && !claim.Claimed:
 			return errors.New("the cluster has not granted the start claim")
 		case err == nil:
 			return nil
@@ -137,5 +154,5 @@ func (s *session) stopAndReport(l *lease, err error, now time.Duration) {
 
 func outcomeUnknownAfter(grace time.Duration) error {
 	const text = "outcome unknown: the worker had no contact with the cluster for the grace time of %d ms, and stopped the handler"
-	return Permanent(WithClass(fmt.Errorf(text, grace.Milliseconds()), "raftsched.OutcomeUnknown"))
+	return Permanent(WithClass(fmt.Errorf(text, grace.Milliseconds()), outcomeUnknownClass))
 }

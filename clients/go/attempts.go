@@ -102,6 +102,10 @@ func (s *session) run(l *lease) {
 		ctx, cancel = context.WithDeadlineCause(ctx, l.deadline, ErrRunTimeout)
 		defer cancel()
 	}
+	if refusal := l.refuseSurplusAttempt(); refusal != nil {
+		err = refusal
+		return
+	}
 	if l.grace > 0 {
 		if refusal := s.claimStart(ctx, l); refusal != nil {
 			err = refusal
@@ -171,6 +175,7 @@ func (s *session) finish(l *lease, result encoded, err error) {
 			// The handler has yielded to the drain, which is an orderly release too.
 			failure.ErrorClass = shutdownClass
 		}
+		failure = l.enforceLimits(failure, tokens)
 		failure.Token, failure.ExecutionId, failure.StillRuns = l.Token, l.ID, l.awaited
 		failure.StartedMs, failure.EndedMs = l.began.UnixMilli(), outcome.ended.UnixMilli()
 		if outcome.failure = failure; !failure.Snooze {

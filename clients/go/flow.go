@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"sync"
+	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
@@ -35,6 +36,8 @@ type flow struct {
 	// patching guards patches, which holds this run's answers. It is held while the cluster decides.
 	patching sync.Mutex
 	patches  map[string]bool
+	// hasProgressed means that the run has made a call at which the cluster resets the execution's attempts.
+	hasProgressed atomic.Bool
 
 	// mu guards the remaining fields. It is never held during a call to the cluster.
 	mu       sync.Mutex
@@ -211,6 +214,9 @@ func (e *Execution) inFlow(id callID, body func(*call) error) error {
 	}
 	err = body(c)
 	succeeded = err == nil
+	if succeeded && !isSettled(c.entry) {
+		f.hasProgressed.Store(true)
+	}
 	if err != nil && e.isSnooze(err) {
 		f.locked(func() { f.hasCallSnoozed = true })
 	}

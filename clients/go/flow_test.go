@@ -35,7 +35,7 @@ func startFlow(t *testing.T, strict bool, code func(context.Context, *liveFlow) 
 		}
 		return payload, nil
 	})
-	register(w, "parent", strict, func(ctx context.Context, e *Execution, _ any) (any, error) {
+	register(w, "parent", strict, nil, func(ctx context.Context, e *Execution, _ any) (any, error) {
 		f.Execution = e
 		err := code(ctx, f)
 		return f.effects, err

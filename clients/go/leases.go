@@ -61,6 +61,8 @@ func (b *batch) hasRelease() bool { return len(b.released) > 0 && b.releasedOver
 type lease struct {
 	*Execution
 	payload []byte
+	// limits holds the task's limits that the worker must enforce, or nil. The other fields include them.
+	limits *taskLimits
 	// deadline is the end of the run timeout, or zero if the job has none.
 	deadline time.Time
 	// startBy is the uptime after which the lease is released instead of started: never, if a slot was free for it.
@@ -123,7 +125,8 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 			s.release(message.Token, id)
 			continue
 		}
-		l := &lease{startBy: never, payload: column(message.Payloads, i, nil), Execution: &Execution{
+		kind, limits := s.registered[kind.Handler].limits.applyTo(kind)
+		l := &lease{startBy: never, limits: limits, payload: column(message.Payloads, i, nil), Execution: &Execution{
 			ID:           id,
 			JobID:        message.JobIds[i],
 			ScheduledFor: time.UnixMilli(message.ScheduledForMs[i]).UTC(),

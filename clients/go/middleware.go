@@ -20,6 +20,7 @@ type handler func(ctx context.Context, e *Execution, payload []byte) (encoded, e
 type registration struct {
 	function handler
 	strict   bool
+	limits   *taskLimits
 }
 
 // within returns a handler that runs the function inside the middleware, checks the outcome against the journal, and

@@ -34,7 +34,7 @@ type deployments struct {
 
 func (d *deployments) attempt(ctx context.Context, code func() error) error {
 	d.Worker = &Worker{Logger: slog.New(slog.NewTextHandler(&d.log, nil))}
-	register(d.Worker, sample.name, d.isStrict, func(_ context.Context, e *Execution, _ string) (string, error) {
+	register(d.Worker, sample.name, d.isStrict, nil, func(_ context.Context, e *Execution, _ string) (string, error) {
 		d.Execution = e
 		return "", code()
 	})
@@ -138,7 +138,7 @@ func TestADrainFinishesTheStepsInProgressAndThoseInsideThem(t *testing.T) {
 
 func TestAJobWithoutAJournalAllocatesNothingForIt(t *testing.T) {
 	empty := func(context.Context, *Execution, []byte) (encoded, error) { return encoded{}, nil }
-	function, e := registration{empty, true}.within(nil), &Execution{}
+	function, e := registration{empty, true, nil}.within(nil), &Execution{}
 	equal(t, testing.AllocsPerRun(100, func() { function(t.Context(), e, nil) }), 0)
 	equal(t, e.flow.Load(), nil)
 }

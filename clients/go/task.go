@@ -38,13 +38,15 @@ func (t Task[In, Out]) optionsFor(payload In, own []Option) []Option {
 func (t Task[In, Out]) Name() string { return t.name }
 
 // Handle registers the task's function; see [Handle]. [Worker.Queues] must list the queues of the task's jobs.
+//
+// The worker enforces the task's [AtMostOnce], attempts, [NonRetryable] and [RunTimeout] on jobs that name none.
 func (t Task[In, Out]) Handle(w *Worker, function func(context.Context, *Execution, In) (Out, error)) {
-	Handle(w, t.name, function)
+	register(w, t.name, false, limitsOf(t.options), function)
 }
 
 // HandleStrict registers the task's function as a strict handler; see [HandleStrict].
 func (t Task[In, Out]) HandleStrict(w *Worker, function func(context.Context, *Execution, In) (Out, error)) {
-	HandleStrict(w, t.name, function)
+	register(w, t.name, true, limitsOf(t.options), function)
 }
 
 // Create registers a job; see [Client.Create].

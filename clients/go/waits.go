@@ -17,7 +17,7 @@ var (
 	// ErrSuspended means that a wait is not over. Return it: the handler starts again from its first line when the wait
 	// is over. The worker suspends the execution whatever the handler returns. Middleware should not count it as a
 	// failure.
-	ErrSuspended = WithClass(snooze(errors.New("the execution is suspended in a wait"), 0), "raftsched.Waiting")
+	ErrSuspended = WithClass(snooze(errors.New("the execution is suspended in a wait"), 0), waitingClass)
 	// ErrWaitTimeout means that a wait has reached its [WaitTimeout]. It is permanent if the handler returns it.
 	ErrWaitTimeout = Permanent(WithClass(errors.New("the wait has timed out"), "raftsched.WaitTimeout"))
 )
@@ -129,6 +129,7 @@ func (c *call) checkWait(ctx context.Context, request *pb.CheckWaitRequest) (*pb
 		return nil, c.end(ErrSuspended)
 	}
 	c.locked(func() { c.journal.confirm(idOf(response.Entry)) })
+	c.hasProgressed.Store(true)
 	return response.Entry, nil
 }
 

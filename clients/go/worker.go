@@ -55,17 +55,17 @@ type Worker struct {
 //
 // Handle panics if the name is already registered, or if the worker is running.
 func Handle[In, Out any](w *Worker, name string, function func(context.Context, *Execution, In) (Out, error)) {
-	register(w, name, false, function)
+	register(w, name, false, nil, function)
 }
 
 // HandleStrict is like [Handle], and is the better choice for a function with steps, spawns or waits. A run that skips
 // such a call of an earlier run fails with [ErrJournalMismatch], and [Execution.Wait] returns an error for a failed
 // child. With Handle, both only cause a warning. See also [EndEarly] and [Execution.Patched].
 func HandleStrict[In, Out any](w *Worker, name string, function func(context.Context, *Execution, In) (Out, error)) {
-	register(w, name, true, function)
+	register(w, name, true, nil, function)
 }
 
-func register[In, Out any](w *Worker, name string, strict bool, function func(context.Context, *Execution, In) (Out, error)) {
+func register[In, Out any](w *Worker, name string, strict bool, limits *taskLimits, function func(context.Context, *Execution, In) (Out, error)) {
 	if atomic.LoadInt32(&w.runs) > 0 {
 		panic(fmt.Sprintf("raftsched: the handler %q is registered too late: call Handle before Run", name))
 	}
@@ -86,7 +86,7 @@ func register[In, Out any](w *Worker, name string, strict bool, function func(co
 		}
 		return encodeResult(output, maxResultBytes)
 	}
-	w.registered[name] = registration{erased, strict}
+	w.registered[name] = registration{erased, strict, limits}
 }
 
 // Run runs handlers until ctx ends. It then lets the running handlers finish, reports their outcomes, and returns nil.
@@ -140,6 +140,7 @@ func (w *Worker) complete() (Worker, error) {
 		StuckAfter:  cmp.Or(w.StuckAfter, time.Minute),
 		OnError:     w.OnError,
 		Logger:      cmp.Or(w.Logger, slog.Default()),
+		registered:  w.registered,
 		handlers:    handlers,
 	}, nil
 }

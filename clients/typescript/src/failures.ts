@@ -53,13 +53,12 @@ export class Shutdown extends Snooze {
   }
 }
 
-/** The failure of a run that starts at most once, when its grace time has passed (rule W55). */
+/** The failure of a run that starts at most once, and whose end the cluster has not learnt (rules W55 and W63). */
 export class OutcomeUnknown extends PermanentError {
   override name = "raftsched.OutcomeUnknown";
 
-  constructor(graceMs: bigint) {
-    const cause = `the worker had no contact with the cluster for the grace time of ${graceMs} ms`;
-    super(`outcome unknown: ${cause}, and stopped the handler`);
+  constructor(cause: string) {
+    super(`outcome unknown: ${cause}`);
   }
 }
 

@@ -1,7 +1,11 @@
 /** A task: the one definition of a handler's name, types and job options, which senders and workers share. */
 
-import { JOB_OPTIONS, type JobOptions } from "./job-options.js";
+import { create } from "@bufbuild/protobuf";
+import { durationMs } from "@bufbuild/protobuf/wkt";
+import { JobSchema } from "./gen/raftsched/v1/job_pb.js";
+import { JOB_OPTIONS, type JobOptions, jobOf } from "./job-options.js";
 import { checkOptions, checkType, type Shape } from "./options.js";
+import type { TaskLimits } from "./session/task-limits.js";
 import { type Decoder, json } from "./values.js";
 
 export type SendOptions = Omit<JobOptions, "payload">;
@@ -57,6 +61,18 @@ export function task<P = void, R = unknown>(handler: string, options: TaskOption
   };
   if (typeof key === "function") return { ...common, defaults, keyOf: key };
   return { ...common, defaults: key === undefined ? defaults : { ...defaults, key } };
+}
+
+/** Returns the limits that a worker enforces on the task's jobs that name none of their own. */
+export function limitsOf({ handler, defaults = {} }: Task<unknown>): TaskLimits {
+  const { retry, maxAttempts, backoffMs, runTimeout, runTimeoutMs, atMostOnce = false } = defaults;
+  const job = create(JobSchema, jobOf(handler, { retry, maxAttempts, backoffMs, runTimeout, runTimeoutMs }, false));
+  return {
+    atMostOnce,
+    maxAttempts: job.retry?.maxAttempts || Number(atMostOnce),
+    nonRetryableErrors: job.retry?.nonRetryableErrors ?? [],
+    runTimeoutMs: job.runTimeout ? durationMs(job.runTimeout) : 0,
+  };
 }
 
 /** Keeps an argument from widening the inferred type, like the `NoInfer` that TypeScript lacks before 5.4. */

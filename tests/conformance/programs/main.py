@@ -30,6 +30,7 @@ from raftsched.client import (
     SyncClient,
     WaitTimeout,
     Worker,
+    current_context,
 )
 from raftsched.client.threadless import ThreadlessClient
 
@@ -358,6 +359,28 @@ def add_value_handlers(kind: str) -> None:
         handler(function, f"{function.__name__}.{kind}")
 
 
+async def limited(how: str) -> None:
+    context = current_context()
+    say("begin", context.execution_id)
+    if how == "hang":
+        await asyncio.Future()
+    elif how == "wait":
+        await context.await_(signal="never")
+    elif how == "step" and context.attempt > 1:
+        await context.astep("a", str)
+    if how == "snooze":
+        raise Snooze(0)
+    if how != "succeed":
+        raise RetryAfter(0, "declined") from (Declined() if how == "declined" else PaymentError())
+
+
+def add_limited_tasks(app: Worker) -> None:
+    picky = RetryPolicy(max_attempts=2, non_retryable_errors=("app.Declined",))
+    app.task(name="limited", retry=picky)(limited)
+    app.task(name="limited.once", at_most_once=True)(limited)
+    app.task(name="limited.timed", run_timeout=0.3, retry=RetryPolicy(max_attempts=1))(limited)
+
+
 def worker(*_unused: str) -> None:
     options = {"grace": int(os.environ.get("GRACE_MS", "60000")) / 1000}
     if slots := int(os.environ.get("SLOTS", "4")):
@@ -378,6 +401,7 @@ def worker(*_unused: str) -> None:
         async def typed_add(a: int, b: int) -> dict[str, int]:
             return {"sum": a + b}
 
+    add_limited_tasks(app)
     for kind in ("text", "bytes", "json", "record"):
         add_value_handlers(kind)
     for name, function in HANDLERS.items():

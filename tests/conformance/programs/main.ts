@@ -172,6 +172,20 @@ function worker(): Worker {
     });
 
   app.handle(flow, ({ script }, execution) => runFlow(script, execution));
+  for (const [name, options] of Object.entries({
+    limited: { retry: { maxAttempts: 2, nonRetryableErrors: ["app.Declined"] } },
+    "limited.once": { atMostOnce: true },
+    "limited.timed": { maxAttempts: 1, runTimeoutMs: 300 },
+  })) {
+    app.handle(task<{ how: string }>(name, { ...options, queue }), async ({ how }, execution) => {
+      say("begin", execution.id);
+      if (how === "hang") await sleep(3_600_000, undefined, { signal: execution.signal });
+      if (how === "wait") await execution.waitForSignal("never", json());
+      if (how === "step" && execution.attempt > 1) await execution.step("a", () => "");
+      if (how === "snooze") throw new Snooze(0);
+      if (how !== "succeed") throw how === "declined" ? new Declined("declined") : new RetryAfter(0, "declined");
+    });
+  }
   app.handle("write", json<Writing>(), write);
   app.handle("write.keep", json<Writing>(), write, { keepSuccessOutput: true });
   handle("echo", bytes, (payload) => payload);

@@ -46,6 +46,8 @@ export interface RunSettings {
   /** Set in a handler's test, where a step's pause takes no time. */
   readonly skipsPauses?: boolean;
   log(text: string): void;
+  /** Is told of each call at which the cluster resets the execution's attempts. */
+  onAttemptsReset?(): void;
   /** Is told of each failed try of a step that the handler does not see. */
   onRetry?(text: string, failure: FailureReport): void;
 }
@@ -131,6 +133,7 @@ export class Run {
     const patch = !entry && this.settings.strict && this.journal.unknownPatch(Date.now());
     if (patch) this.end(new Snooze(OLD_CODE_SNOOZE_MS, `this worker's code lacks ${describe(patch)}`));
     if (this.ended) throw this.ended;
+    if (call.type !== JournalEntryType.STEP && call.type !== JournalEntryType.PATCH) this.settings.onAttemptsReset?.();
     return { entry };
   }
 

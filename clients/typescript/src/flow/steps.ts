@@ -312,6 +312,7 @@ export class Steps {
     } catch (error) {
       throw this.run.end(error);
     }
+    if (!failure.error) this.run.settings.onAttemptsReset?.();
   }
 
   #requestOf({ name, repeat, overlap, nested }: Step, failure = {}) {

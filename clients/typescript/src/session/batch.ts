@@ -10,8 +10,10 @@ import {
   JobKindSchema,
   type LeaseBatch,
   LeaseBatchSchema,
+  UnnamedLimitsSchema,
   type Upstreams,
 } from "../gen/raftsched/v1/worker_pb.js";
+import { type LimitsByHandler, leftOpen, type TaskLimits, withLimits } from "./task-limits.js";
 
 const FIELDS = new Map(LeaseBatchSchema.fields.map(({ number, localName }) => [number, localName]));
 const KIND = JobKindSchema.field;
@@ -40,6 +42,8 @@ export class Batch {
   /** The kind of each execution. */
   readonly #kinds: JobKind[];
   readonly #kindIndexes: number[] = [];
+  /** By execution, the limits of its task that the worker must enforce, if any. Its kind includes them. */
+  readonly limits: (TaskLimits | undefined)[] = [];
   /** The start and the end of each payload, and of each tenant, in `#bytes`. */
   readonly #payloadBounds: number[] = [];
   readonly #tenantBounds: number[] = [];
@@ -66,6 +70,16 @@ export class Batch {
 
   get size(): number {
     return this.#executionIds.length;
+  }
+
+  /** Adds the limits of tasks to the kinds that have left them open. Each thread calls it before it reads a kind. */
+  addLimits(tasks: LimitsByHandler): void {
+    if (!tasks.size) return;
+    this.#kinds.forEach((kind, index) => {
+      const named = tasks.get(kind.handler);
+      const limits = named && leftOpen(named, kind);
+      if (limits) [this.limits[index], this.#kinds[index]] = [limits, withLimits(kind, limits)];
+    });
   }
 
   /** Returns Infinity if no execution has a run timeout. */
@@ -170,7 +184,11 @@ export class Batch {
       if (field === KIND.runTimeoutMs.number) kind.runTimeoutMs = BigInt(this.#varint());
       else if (field === KIND.maxAttempts.number) kind.maxAttempts = this.#varint();
       else if (field === KIND.atMostOnceGraceMs.number) kind.atMostOnceGraceMs = BigInt(this.#varint());
-      else {
+      else if (field === KIND.unnamed.number) {
+        const length = this.#varint();
+        kind.unnamed = fromBinary(UnnamedLimitsSchema, this.encoded.subarray(this.#position, this.#position + length));
+        this.#position += length;
+      } else {
         const length = this.#length(tag & 7);
         let text = latin1.slice(this.#position - start, this.#position - start + length);
         if (/[\x80-\xff]/.test(text)) text = this.#bytes.toString("utf8", this.#position, this.#position + length);

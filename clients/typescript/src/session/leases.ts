@@ -1,6 +1,13 @@
 /** Tracks a worker's leases in the session thread, from their arrival until the cluster has confirmed their outcome. */
 
-import { ExecutionStopped, failureOf, OutcomeUnknown, Shutdown, type StopReason } from "../failures.js";
+import {
+  ExecutionStopped,
+  type FailureReport,
+  failureOf,
+  OutcomeUnknown,
+  Shutdown,
+  type StopReason,
+} from "../failures.js";
 import { type CancelExecution, CancelReason, type ProgressReport } from "../gen/raftsched/v1/worker_pb.js";
 import { AckBuffer, MAX_PER_MESSAGE } from "./ack-buffer.js";
 import { type Batch, type IdKey, keyOf } from "./batch.js";
@@ -11,6 +18,7 @@ import { allowedWaitMs, MAX_WAIT_MS, MIN_STALL_MS, MIN_WAIT_MS, type Prefetch } 
 import { groupBy } from "./reports.js";
 import { LeaseStates, type Outcome, type OutputMessage, type Returned, State, type ToHandlers } from "./shared.js";
 import type { Outgoing, Stream } from "./stream.js";
+import { enforce, type LimitsByHandler } from "./task-limits.js";
 
 const PROGRESS_INTERVAL_MS = 1_000;
 /**
@@ -55,6 +63,7 @@ export class Leases {
     private readonly onlyNamespace: string,
     private readonly prefetch: Prefetch,
     private readonly post: (message: ToHandlers) => void,
+    private readonly limits: LimitsByHandler = new Map(),
   ) {}
 
   get freeSlots(): number {
@@ -112,6 +121,7 @@ export class Leases {
 
   onBatch(received: Batch, connection: number, isDeclined = false): void {
     const { token } = received.header;
+    received.addLimits(this.limits);
     const states = new LeaseStates(received.size);
     const waitMs = allowedWaitMs(received.shortestRunTimeoutMs());
     this.prefetch.onBatch(waitMs);
@@ -240,7 +250,8 @@ export class Leases {
     // A handler that has just returned, or is cleaning up at shutdown, gets its outcome in the usual way.
     if (!this.#stop(lease, "LEASE_LOST")) return;
     if (graceMsOf(lease) && !isClaiming(lease)) {
-      const error = new OutcomeUnknown(graceMsOf(lease));
+      const cause = `the worker had no contact with the cluster for the grace time of ${graceMsOf(lease)} ms`;
+      const error = new OutcomeUnknown(`${cause}, and stopped the handler`);
       this.post({ kind: "log", level: "warn", text: `execution ${lease.key} has failed: ${error.message}` });
       this.#awaitStop(lease);
       this.#finish(lease, { failure: { ...failureOf(error), error: error.message } });
@@ -400,7 +411,7 @@ export class Leases {
     if (lease.ended) return;
     lease.ended = true;
     lease.result = outcome?.result;
-    lease.failure = outcome?.failure;
+    lease.failure = outcome?.failure && limited(lease, outcome.failure);
     this.outputs.addNote(lease);
     this.ackBuffer.add(lease);
   }
@@ -441,6 +452,15 @@ export class Leases {
     batch.released.push(BigInt(key));
     batch.releasedOver = undefined;
   }
+}
+
+/** Returns the failure as the limits of the lease's task change it. */
+function limited(lease: Lease, failure: FailureReport): FailureReport {
+  const { batch, index } = lease;
+  const limits = batch.received.limits[index];
+  if (!limits) return failure;
+  const attempt = batch.states.hasResetAttempts(index) ? 1 : (batch.received.attempts[index] ?? 1);
+  return enforce(limits, failure, attempt, !isClaiming(lease));
 }
 
 /** Returns 0 unless the execution starts at most once. */

@@ -89,7 +89,13 @@ export class Session {
     // A token or a client certificate may give the worker another namespace than "default".
     const takesAny = namespace === "*" || (namespace === "default" && (this.#dialer.token() || usesTls(config.tls)));
     const only = takesAny ? "" : namespace;
-    this.#leases = new Leases(settings.concurrency, only, this.#prefetch, (message) => this.#post(message));
+    this.#leases = new Leases(
+      settings.concurrency,
+      only,
+      this.#prefetch,
+      (message) => this.#post(message),
+      settings.limits,
+    );
     port.on("message", (message) => this.#onHandlerMessage(message));
   }
 

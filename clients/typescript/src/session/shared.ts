@@ -10,6 +10,7 @@ import type { FailureReport, StopReason } from "../failures.js";
 import type { ProgressReport } from "../gen/raftsched/v1/worker_pb.js";
 import type { Encoded } from "../values.js";
 import type { OutputText } from "./output-buffer.js";
+import type { LimitsByHandler } from "./task-limits.js";
 
 /** The interval of the session thread's timer, and of the handler thread's. */
 export const TICK_MS = 50;
@@ -23,6 +24,7 @@ export interface Settings {
   queues: string[];
   namespace: string;
   handlers: string[];
+  limits: LimitsByHandler;
   concurrency: number;
   name: string;
   graceMs: number;
@@ -138,6 +140,8 @@ export class LeaseStates {
   readonly #claimMs: Uint32Array;
   readonly #states: Uint8Array;
   readonly #stopReasons: Uint8Array;
+  /** 1 if the cluster has reset the execution's attempts during the run. */
+  readonly #resets: Uint8Array;
   readonly #results: Uint8Array;
   /** Failures as JSON, and for each FAILED lease the start and the end of its own. */
   readonly #failures: Buffer;
@@ -147,7 +151,7 @@ export class LeaseStates {
 
   constructor(
     size: number,
-    readonly memory = new SharedArrayBuffer(size * (30 + RESULT_BYTES + FAILURE_BYTES)),
+    readonly memory = new SharedArrayBuffer(size * (31 + RESULT_BYTES + FAILURE_BYTES)),
   ) {
     this.startedMs = new Float64Array(memory, 0, size);
     this.endedMs = new Float64Array(memory, 8 * size, size);
@@ -155,8 +159,9 @@ export class LeaseStates {
     this.#claimMs = new Uint32Array(memory, 24 * size, size);
     this.#states = new Uint8Array(memory, 28 * size, size);
     this.#stopReasons = new Uint8Array(memory, 29 * size, size);
-    this.#results = new Uint8Array(memory, 30 * size, RESULT_BYTES * size);
-    this.#failures = Buffer.from(memory, (30 + RESULT_BYTES) * size);
+    this.#resets = new Uint8Array(memory, 30 * size, size);
+    this.#results = new Uint8Array(memory, 31 * size, RESULT_BYTES * size);
+    this.#failures = Buffer.from(memory, (31 + RESULT_BYTES) * size);
   }
 
   get(index: number): State {
@@ -181,6 +186,14 @@ export class LeaseStates {
   /** Only for a lease that starts at most once, and has begun. */
   isClaiming(index: number): boolean {
     return !Atomics.load(this.#claimMs, index);
+  }
+
+  resetAttempts(index: number): void {
+    Atomics.store(this.#resets, index, 1);
+  }
+
+  hasResetAttempts(index: number): boolean {
+    return Atomics.load(this.#resets, index) === 1;
   }
 
   /** Returns when the lease took its slot, which was before any start claim. */

@@ -80,6 +80,7 @@ export class Attempt implements AttemptState {
       strict: !!handlers.byName.get(this.execution.job.handler)?.strict,
       hasEntries: this.hasEntries,
       log: (text) => handlers.log("warn", text),
+      onAttemptsReset: () => this.states.resetAttempts(this.index),
       onRetry: (text, { errorClass, error }) => {
         const { jobId, job } = this.execution;
         handlers.failureLog.add(

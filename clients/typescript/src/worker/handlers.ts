@@ -3,6 +3,7 @@
 import type { Execution } from "../execution.js";
 import { failureOf, PermanentError, Snooze, unwrapFinal } from "../failures.js";
 import { mask } from "../masking.js";
+import type { TaskLimits } from "../session/task-limits.js";
 import { type Decoder, decodePayload, type Encoded, encodeResult, isCopying, MAX_RESULT_BYTES } from "../values.js";
 import { FailureLog } from "./failure-log.js";
 
@@ -23,6 +24,7 @@ export interface Handler {
 
 export class Handlers {
   readonly byName = new Map<string, Handler>();
+  readonly limits = new Map<string, TaskLimits>();
   readonly middleware: Middleware[] = [];
   readonly errorHooks: ErrorHook[] = [];
   /** The calls of error hooks that have not ended. They never reject. */

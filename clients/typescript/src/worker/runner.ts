@@ -4,7 +4,15 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { pause } from "../channels.js";
 import { RaftschedError } from "../errors.js";
 import type { Backend } from "../execution.js";
-import { ExecutionStopped, failureOf, Shutdown, type StopReason, Suspended, unwrapShutdown } from "../failures.js";
+import {
+  ExecutionStopped,
+  failureOf,
+  PermanentError,
+  Shutdown,
+  type StopReason,
+  Suspended,
+  unwrapShutdown,
+} from "../failures.js";
 import type { JobKind } from "../gen/raftsched/v1/worker_pb.js";
 import { Batch } from "../session/batch.js";
 import { OutputBuffer } from "../session/output-buffer.js";
@@ -49,6 +57,7 @@ export class Runner {
   onBatch({ connection, firstSerial, encoded, states: memory }: BatchMessage): void {
     this.#kinds[connection] ??= [];
     const batch = new Batch(encoded, this.#kinds[connection]);
+    batch.addLimits(this.handlers.limits);
     if (batch.size) this.#arrivals.push({ batch, states: new LeaseStates(batch.size, memory), firstSerial, next: 0 });
     this.#resume();
   }
@@ -139,16 +148,23 @@ export class Runner {
     this.#running.set(attempt.serial, attempt);
     const { atMostOnceGraceMs, handler } = attempt.execution.job;
     const payload = arrival.batch.payload(index);
+    const limits = arrival.batch.limits[index];
+    if (limits?.maxAttempts && attempt.execution.attempt > limits.maxAttempts) {
+      // The cluster itself has failed the last attempt, for example.
+      const text = `the handler was not called, because its task has max_attempts=${limits.maxAttempts}`;
+      this.#onThrow(attempt, new PermanentError(text));
+      return false;
+    }
     // Without a claim, the snooze for an unknown handler uses up no attempt.
     if (!atMostOnceGraceMs || !this.handlers.byName.has(handler)) return this.#call(attempt, payload);
-    void this.#claimAndCall(attempt, payload);
+    void this.#claimAndCall(attempt, payload, !!limits?.atMostOnce);
     return false;
   }
 
-  async #claimAndCall(attempt: Attempt, payload: Uint8Array): Promise<void> {
+  async #claimAndCall(attempt: Attempt, payload: Uint8Array, needsRecord: boolean): Promise<void> {
     const { execution, serial, signal, states, index } = attempt;
     try {
-      await claimStart(this.backend.client, execution);
+      await claimStart(this.backend.client, execution, needsRecord);
       // The claim may have taken longer than the session was valid (rule W22).
       while (wallMs() >= this.liveness.validUntilMs && !signal.aborted) await pause(TICK_MS, signal);
       signal.throwIfAborted();

@@ -6,7 +6,8 @@ import { invalid } from "../errors.js";
 import type { Execution } from "../execution.js";
 import { checkOptions, checkType } from "../options.js";
 import type { Settings } from "../session/shared.js";
-import { type Fixed, HANDLER_OPTIONS, type HandlerOptions, type Task } from "../task.js";
+import { hasAny } from "../session/task-limits.js";
+import { type Fixed, HANDLER_OPTIONS, type HandlerOptions, limitsOf, type Task } from "../task.js";
 import type { Decoder } from "../values.js";
 import { type ErrorHook, type Handler, Handlers, type Logger, type Middleware } from "./handlers.js";
 import { serve } from "./serve.js";
@@ -34,7 +35,7 @@ export interface WorkerOptions extends Config {
 
 /** Runs handlers for the queues that it serves. */
 export class Worker {
-  readonly #settings: Omit<Settings, "queues" | "handlers">;
+  readonly #settings: Omit<Settings, "queues" | "handlers" | "limits">;
   readonly #queues?: string[];
   readonly #handlerQueues = new Set<string>();
   readonly #handlers: Handlers;
@@ -60,7 +61,10 @@ export class Worker {
     };
   }
 
-  /** Registers the function for a task's jobs. The options override those of the task. */
+  /**
+   * Registers the function for a task's jobs. The options override those of the task. The worker enforces the task's
+   * `atMostOnce`, attempts, non-retryable errors and run timeout on jobs that name none.
+   */
   handle<P, R>(
     task: Task<P, R>,
     handler: (payload: P, execution: Execution) => Fixed<R> | PromiseLike<Fixed<R>>,
@@ -89,7 +93,10 @@ export class Worker {
     const { handler, payload, result, defaults } = task;
     const strict = options.strict ?? task.strict;
     const keepSuccessOutput = options.keepSuccessOutput ?? task.keepSuccessOutput;
-    return this.#add(handler, { payload, result, run, strict, keepSuccessOutput }, defaults?.queue);
+    this.#add(handler, { payload, result, run, strict, keepSuccessOutput }, defaults?.queue);
+    const limits = limitsOf(task);
+    if (hasAny(limits)) this.#handlers.limits.set(handler, limits);
+    return this;
   }
 
   /** Adds middleware around all handlers. The first that is added is the outermost. */
@@ -138,18 +145,18 @@ export class Worker {
   async #serve(signal: AbortSignal): Promise<void> {
     checkType("signal", signal, "an AbortSignal");
     const queues = this.#queues ?? [...this.#handlerQueues];
-    const settings = { ...this.#settings, queues, handlers: [...this.#handlers.byName.keys()] };
+    const { byName, limits } = this.#handlers;
+    const settings = { ...this.#settings, queues, handlers: [...byName.keys()], limits };
     this.#runs++;
     await serve(settings, this.#handlers, signal).finally(() => this.#runs--);
   }
 
-  #add(name: string, handler: Handler, queue?: string): this {
+  #add(name: string, handler: Handler, queue?: string): void {
     this.#checkAddition("handler", handler.run);
     checkType("decode", handler.payload, "a function");
     if (this.#handlers.byName.has(name)) throw invalid("name", `the handler "${name}" is registered twice`);
     this.#handlers.byName.set(name, handler);
     this.#handlerQueues.add(queue || "default");
-    return this;
   }
 
   #checkAddition(field: string, added: unknown): void {
