@@ -119,7 +119,7 @@ function actions(job) {
       endJob("Cancel", job, withDescendants(job, "The job never runs again, and its history stays."), () =>
         change("DELETE /api/jobs/{job_id}", { job_id }),
       ),
-    endJob("Delete", job, "The job and its history are removed.", async () => {
+    endJob("Delete", job, "The job, its history and its children are removed.", async () => {
       await change("POST /api/jobs/{job_id}:delete", { job_id });
       showToast(`Deleted ${name}.`);
       navigate("jobs");
