@@ -173,12 +173,16 @@ func (h *Harness) nextAttempt(job *pb.Job, logger *slog.Logger) (*Execution, err
 	defer h.mu.Unlock()
 	h.draining = cmp.Or(h.draining, make(chan struct{}))
 	last := cmp.Or(h.latest, &Execution{})
+	attempts := cmp.Or(withDefault(job.Retry).MaxAttempts, defaultMaxAttempts)
+	if job.AtMostOnce {
+		attempts = cmp.Or(job.Retry.GetMaxAttempts(), 1)
+	}
 	e := &Execution{
 		ID:           last.ID + 1,
 		JobID:        last.JobID + 1,
 		ScheduledFor: time.Now().UTC().Truncate(time.Millisecond),
 		Attempt:      1,
-		MaxAttempts:  cmp.Or(int(job.Retry.GetMaxAttempts()), defaultMaxAttempts),
+		MaxAttempts:  int(attempts),
 		Token:        last.Token + 1,
 		Handler:      job.Handler,
 		Namespace:    cmp.Or(job.Namespace, "default"),

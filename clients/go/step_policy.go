@@ -10,6 +10,7 @@ import (
 	"unicode"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	pb "raftsched/raftschedv1"
 )
@@ -37,6 +38,7 @@ func newStepPolicy(options []Option) (*stepPolicy, error) {
 	if !proto.Equal(request, &pb.CreateJobRequest{Job: &pb.Job{Retry: p.RetryPolicy}}) {
 		return nil, invalid("policy", "takes only options that set a retry policy, such as Retry, MaxBackoff and NonRetryable")
 	}
+	p.RetryPolicy = withDefault(p.RetryPolicy)
 	p.MaxAttempts, p.Multiplier = cmp.Or(p.MaxAttempts, defaultMaxAttempts), cmp.Or(p.Multiplier, defaultMultiplier)
 	if p.InitialBackoff != nil {
 		p.initialBackoff = p.InitialBackoff.AsDuration()
@@ -46,6 +48,17 @@ func newStepPolicy(options []Option) (*stepPolicy, error) {
 		p.maxBackoff = p.MaxBackoff.AsDuration()
 	}
 	return p, p.check()
+}
+
+// withDefault gives a policy that names neither attempts nor backoff those of a job's usual default.
+func withDefault(given *pb.RetryPolicy) *pb.RetryPolicy {
+	policy := &pb.RetryPolicy{MaxElapsed: given.GetMaxElapsed(), NonRetryableErrors: given.GetNonRetryableErrors()}
+	if given != nil && !proto.Equal(given, policy) {
+		return given
+	}
+	policy.MaxAttempts, policy.Multiplier, policy.Jitter = 10, 4, 0.25
+	policy.InitialBackoff, policy.MaxBackoff = durationpb.New(2*time.Second), durationpb.New(10*time.Minute)
+	return policy
 }
 
 func (p *stepPolicy) check() error {

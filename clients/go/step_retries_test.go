@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -71,14 +72,14 @@ func TestThePolicySetsThePausesAndTheLastErrorIsPermanent(t *testing.T) {
 		err    error
 		pauses []time.Duration
 	}{
-		{nil, io.EOF, []time.Duration{s, 2 * s}},
+		{[]Option{Retry(3, s)}, io.EOF, []time.Duration{s, 2 * s}},
 		{[]Option{Retry(4, 2*s), MaxBackoff(5 * s)}, io.EOF, []time.Duration{2 * s, 4 * s, 5 * s}},
 		{[]Option{Retry(3, 2*time.Hour)}, io.EOF, []time.Duration{2 * time.Hour, 2 * time.Hour}},
 		{[]Option{Retry(3, 0)}, io.EOF, []time.Duration{0, 0}},
 		{[]Option{withPolicy(&pb.RetryPolicy{Backoff: pb.Backoff_BACKOFF_FIXED})}, io.EOF, []time.Duration{s, s}},
 		{[]Option{withPolicy(&pb.RetryPolicy{Backoff: pb.Backoff_BACKOFF_LINEAR, MaxAttempts: 4})}, io.EOF, []time.Duration{s, 2 * s, 3 * s}},
 		{[]Option{withPolicy(&pb.RetryPolicy{MaxElapsed: durationpb.New(6 * time.Minute)}), Retry(9, time.Minute)}, io.EOF, []time.Duration{60 * s, 120 * s}},
-		{nil, RetryAfter(io.EOF, time.Minute), []time.Duration{time.Minute, time.Minute}},
+		{[]Option{NonRetryable("x")}, RetryAfter(io.EOF, time.Minute), slices.Repeat([]time.Duration{time.Minute}, 9)},
 		{nil, Permanent(io.EOF), nil},
 		{[]Option{NonRetryable("raftsched.codeError")}, errors.Join(&ChildError{&pb.Child{}}, io.EOF, codeError{51}), nil},
 	} {
@@ -172,7 +173,7 @@ func TestAStepPausesInPlaceIfTheExecutionCannotSleep(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			d, began := &deployments{}, time.Now()
 			card := failing(io.EOF, Snooze(time.Hour), io.EOF, errDeclined)
-			err := d.attempt(t.Context(), func() error { return around(d, func() error { return d.retry("card", card) }) })
+			err := d.attempt(t.Context(), func() error { return around(d, func() error { return d.retry("card", card, Retry(3, time.Second)) }) })
 			equal(t, []any{errors.Is(err, errDeclined), d.Failure().Permanent}, []any{true, true})
 			equal(t, time.Since(began), time.Hour+3*time.Second)
 			last := d.Journal()[len(d.Journal())-1]

@@ -28,7 +28,10 @@ export interface JobOptions extends Omit<JobInit, "handler" | "payload"> {
   everyMs?: number;
   /** No tick of `cron` lies before this time. The ticks of `everyMs` count from it. */
   start?: Date;
-  /** The maximum number of attempts, including the first. Default: 3. */
+  /**
+   * The maximum number of attempts, including the first. Default: 3 with `backoffMs`. Without either, a job gets the
+   * cluster's default, usually ten attempts over about 45 minutes.
+   */
   maxAttempts?: number;
   /** The delay before the first retry, which doubles with each further retry. Default: 1,000. */
   backoffMs?: number;

@@ -97,8 +97,8 @@ test("a wrong sleep or policy is a permanent error that names its field", async 
 test("a policy sets the pauses, and the handler gets only the last error", async () => {
   const seconds = (count) => ({ seconds: BigInt(count) });
   for (const [retry, work, expected, outcome] of [
-    [{}, down(2), [1, 2], "done"],
-    [{}, down(9), [1, 2], "down 3"],
+    [{ maxAttempts: 3 }, down(2), [1, 2], "done"],
+    [{ maxAttempts: 3 }, down(9), [1, 2], "down 3"],
     [{ maxAttempts: 1 }, down(9), [], "down 1"],
     [{ maxAttempts: 5, multiplier: 3, maxBackoff: seconds(10) }, down(9), [1, 3, 9, 10], "down 5"],
     [{ initialBackoff: seconds(7_200) }, down(9), [7_200, 7_200], "down 3"],
@@ -106,9 +106,9 @@ test("a policy sets the pauses, and the handler gets only the last error", async
     [{ backoff: Backoff.FIXED }, down(9), [1, 1], "down 3"],
     [{ maxAttempts: 9, maxElapsed: seconds(14) }, down(9), [1, 2, 4], "down 4"],
     [{ nonRetryableErrors: ["RangeError"] }, down(9), [], "down 1"],
-    [{}, failing(new Error(), new PermanentError("no")), [1], "no"],
+    [{ maxAttempts: 3 }, failing(new Error(), new PermanentError("no")), [1], "no"],
     [{ maxAttempts: 2 }, failing(new RetryAfter(60_000), new RetryAfter(1, "busy")), [60], "busy"],
-    [{}, failing(Object.assign(new Error(), { ...Array(5_000).fill(1) }), undefined), [1, 2], "done"],
+    [{ maxAttempts: 3 }, failing(Object.assign(new Error(), { ...Array(5_000).fill(1) }), undefined), [1, 2], "done"],
   ]) {
     const { run, journal } = execution(true);
     const code = (x) => x.step("a", work, { retry }).catch(({ message }) => x.step("b", () => message));
@@ -118,6 +118,16 @@ test("a policy sets the pauses, and the handler gets only the last error", async
       expected.map((count) => count * 1_000),
     );
   }
+});
+
+test("a policy that names neither attempts nor backoff gets those of a job's default", async () => {
+  const { run, journal } = execution(true);
+  await assert.rejects(run((x) => x.step("a", down(20), { retry: { nonRetryableErrors: ["Declined"] } })));
+  const longest = [2, 8, 32, 128, 512, 600, 600, 600, 600].map((seconds) => seconds * 1_000);
+  assert.deepEqual(
+    sleepsMs(journal).map((ms, at) => ms >= longest[at] * 0.75 && ms <= longest[at]),
+    longest.map(() => true),
+  );
 });
 
 test("jitter only shortens a pause", async () => {
@@ -139,8 +149,8 @@ test("the journal decides about earlier tries, whatever the policy is now", asyn
 
 test("a snooze uses no try and cannot be caught, and the tries count on in the next run", async () => {
   for (const [retry, ageMs, expected] of [
-    [{}, 0, "third"],
-    [{ maxElapsed: { seconds: 60n } }, 60_000, "second"],
+    [{ maxAttempts: 3 }, 0, "third"],
+    [{ maxAttempts: 3, maxElapsed: { seconds: 60n } }, 60_000, "second"],
   ]) {
     const { run, journal } = execution(true);
     const work = failing(new Error("first"), new Snooze(7), new Error("second"), new Error("third"));

@@ -1,10 +1,10 @@
 /** Checks a step's retry policy, and decides by it whether and when the step is tried again (rule J14). */
 
 import { create } from "@bufbuild/protobuf";
-import { type Duration, durationMs } from "@bufbuild/protobuf/wkt";
+import { type Duration, durationFromMs, durationMs } from "@bufbuild/protobuf/wkt";
 import { invalid } from "../errors.js";
 import type { RetryRules } from "../failures.js";
-import { Backoff, RetryPolicySchema } from "../gen/raftsched/v1/job_pb.js";
+import { Backoff, type RetryPolicy, RetryPolicySchema } from "../gen/raftsched/v1/job_pb.js";
 import { type RetryOptions, retryOf } from "../job-options.js";
 import { checkMessage } from "../options.js";
 import { YEAR_MS } from "./sleeps.js";
@@ -24,12 +24,21 @@ export interface StepPolicy {
   nonRetryableErrors: readonly string[];
 }
 
+/** Gives a policy that names neither attempts nor backoff those of a job's usual default. */
+export function withDefault(given: RetryOptions["retry"]): RetryPolicy {
+  const retry = create(RetryPolicySchema, given);
+  const { maxAttempts, initialBackoff, maxBackoff, multiplier, jitter, backoff } = retry;
+  if (initialBackoff || maxBackoff || [maxAttempts, multiplier, jitter, backoff].some((one) => one !== 0)) return retry;
+  const delays = { initialBackoff: durationFromMs(2_000), maxBackoff: durationFromMs(600_000) };
+  return { ...retry, ...delays, maxAttempts: 10, multiplier: 4, jitter: 0.25 };
+}
+
 /** Returns the policy in a step's options, if they have one. Its bounds are those of a job's policy. */
 export function policyOf(options: RetryOptions): StepPolicy | undefined {
   const given = retryOf(options);
   if (!given) return undefined;
   checkMessage(RetryPolicySchema, given, "retry");
-  const retry = create(RetryPolicySchema, given);
+  const retry = withDefault(given);
   const { backoff, nonRetryableErrors } = retry;
   const maxAttempts = between("maxAttempts", retry.maxAttempts === 0 ? 3 : retry.maxAttempts, 1, MAX_ATTEMPTS);
   if (!Number.isInteger(maxAttempts)) throw invalid("retry.maxAttempts", "must be a whole number");

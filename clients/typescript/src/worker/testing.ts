@@ -7,9 +7,10 @@ import { invalid } from "../errors.js";
 import { type AttemptState, type Backend, Execution } from "../execution.js";
 import { Shutdown, Snooze, unwrapFinal, unwrapShutdown } from "../failures.js";
 import { Flow } from "../flow/flow.js";
+import { withDefault } from "../flow/step-retries.js";
 import type { JournalEntry } from "../gen/raftsched/v1/child_pb.js";
 import { LeaseBatchSchema, UpstreamState } from "../gen/raftsched/v1/worker_pb.js";
-import { encodePayload } from "../job-options.js";
+import { encodePayload, retryOf } from "../job-options.js";
 import { checkOptions, type Shape } from "../options.js";
 import { Batch } from "../session/batch.js";
 import type { Task } from "../task.js";
@@ -98,7 +99,9 @@ function runOf(
   handlers?: Handlers,
 ): { execution: Execution; flow: Flow } {
   checkOptions(options, TEST_OPTIONS);
-  const { namespace = "default", queue = "default", tenant, maxAttempts = 3, atMostOnce } = defaults;
+  const { namespace = "default", queue = "default", tenant, atMostOnce } = defaults;
+  const retry = retryOf(defaults);
+  const maxAttempts = atMostOnce ? retry?.maxAttempts || 1 : withDefault(retry).maxAttempts || 3;
   const atMostOnceGraceMs = BigInt(atMostOnce ? Math.round(defaults.atMostOnceGraceMs ?? DEFAULT_GRACE_MS) : 0);
   // The execution and its job have the id 1, and the upstreams have the following ids.
   const upstreams = Object.entries(options.upstreams ?? {}).map(([node, result], index) => {
