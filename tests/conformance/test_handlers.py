@@ -57,6 +57,14 @@ async def test_an_error_shows_neither_the_token_nor_its_properties(start_cluster
         assert token not in cluster.program.log()
 
 
+@rule("W16")
+async def test_an_error_does_not_show_the_password_of_a_url(start_cluster: StartCluster) -> None:
+    async with start_cluster() as cluster:
+        error = (await cluster.failure_of(*cluster.offer("fail", b"url"))).error
+        assert "declined: postgres://shop:***@db/shop" in error
+        assert "k3Jd8sPq" not in error + cluster.program.log()
+
+
 @rule("W31")
 async def test_stuck_handlers_are_logged_and_end_a_worker_that_they_fill(start_cluster: StartCluster) -> None:
     async def add_stuck(count: int) -> None:

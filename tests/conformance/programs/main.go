@@ -129,6 +129,8 @@ func worker() *raftsched.Worker {
 			return nil, fmt.Errorf("declined: %w", (*os.PathError)(nil))
 		case "derived":
 			return nil, &CardDeclined{PaymentError{}}
+		case "url":
+			return nil, errors.New("declined: postgres://shop:k3Jd8sPq@db/shop")
 		case "leak":
 			return nil, errors.New("declined: " + os.Getenv("RAFTSCHED_TOKEN"))
 		case "crash":

@@ -117,6 +117,7 @@ async def fail(_context: Context, payload: bytes) -> None:
     raise {
         b"derived": CardDeclined("declined"),
         b"leak": Declined(f"declined: {os.environ.get('RAFTSCHED_TOKEN')}"),
+        b"url": Declined("declined: postgres://shop:k3Jd8sPq@db/shop"),
         b"plain": Declined("declined"),
         b"permanent": PermanentError("declined"),
         b"later": RetryAfter(90, "declined"),

@@ -209,6 +209,7 @@ function worker(): Worker {
       snooze: new Snooze(60_000),
       odd: new Error("wrapped", { cause: new Declined("declined") }),
       derived: new CardDeclined("declined"),
+      url: new Error("declined: postgres://shop:k3Jd8sPq@db/shop"),
       leak: new Error(`declined: ${process.env.RAFTSCHED_TOKEN}`),
       crash: "declined \ud800",
     }[how];
