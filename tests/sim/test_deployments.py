@@ -14,9 +14,9 @@ SETTINGS = Settings(fault_s=14.0, clients=3, plan=FaultPlan(("crashes",)), has_d
 
 
 def test_replicas_deploy_at_once_under_faults() -> None:
-    outcomes = ("UPDATED", "REPLACED", "ALREADY_RAN", "task schedules")
+    outcomes = ("UPDATED", "REPLACED", "ALREADY_RAN", "task schedules", "IdempotencyConflict")
     summary = simulate(1, settings=replace(SETTINGS, fault_s=25.0), is_enough=has_counted(*outcomes)).summary
-    assert all(outcome in summary for outcome in outcomes)
+    assert all(outcome in summary for outcome in outcomes), summary
 
 
 @pytest.mark.soak

@@ -8,10 +8,20 @@ import asyncio
 from collections import Counter, defaultdict
 from contextlib import suppress
 
-from raftsched.model.errors import JobNotFound, JobStateForbids, OverlapRefused, WorkflowNotFound
+from raftsched.model import levels
+from raftsched.model.errors import (
+    ExecutionNotFound,
+    IdempotencyConflict,
+    IllegalTransition,
+    JobNotFound,
+    JobStateForbids,
+    OverlapRefused,
+    UnknownName,
+    WorkflowNotFound,
+)
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys
-from raftsched.v1 import apply_pb2, job_pb2, workflow_pb2
+from raftsched.v1 import apply_pb2, execution_pb2, job_pb2, workflow_pb2
 from tests.sim.actors.client import REPEATS_WITHIN_MS, NoResponse, SimClient
 from tests.sim.checks.final_checks import StateView
 from tests.sim.checks.ledger import Ledger
@@ -27,6 +37,10 @@ class Deployer(SimClient):
 
     It never acts on "steady", pauses "held" permanently, and takes random actions on "wild".
     """
+
+    # The last deployment, and the job of this client's send for next year.
+    _deployed: apply_pb2.ApplyRequest | None = None
+    _renewal = 0
 
     async def _run(self) -> None:
         choices = (
@@ -44,18 +58,60 @@ class Deployer(SimClient):
             try:
                 await self._rng.choice(choices)()
                 await self._declare_tasks()
-            except (NoResponse, WorkflowNotFound) as error:
+                await self._rng.choice((self._roll_back, self._replay, self._send_renewal))()
+            except (NoResponse, UnknownName, WorkflowNotFound, IdempotencyConflict) as error:
                 self._ledger.count(type(error).__name__)
         self.has_ended = True
 
     async def _deploy(self) -> None:
-        response = await self._call("Apply", self._with_request_id(drawn_application(self._rng)))
+        self._deployed = self._with_request_id(drawn_application(self._rng))
+        response = await self._call("Apply", self._deployed)
         for result in response.results:
             self._record_confirmation(
                 response.index, apply_pb2.EnsureOutcome.Name(result.outcome).removeprefix("ENSURE_OUTCOME_")
             )
             if result.name == "foreign":
                 raise Violation("an application has pruned the job of another")
+
+    async def _roll_back(self) -> None:
+        """Repeats the last deployment with its id, after those of the other replicas. It takes effect, or conflicts."""
+        if self._deployed is not None:
+            for result in (await self._call("Apply", self._deployed)).results:
+                if result.outcome == apply_pb2.ENSURE_OUTCOME_UNCHANGED and result.differences:
+                    raise Violation(f"a rollback has left {result.name} as it was, and reports no conflict")
+
+    async def _replay(self) -> None:
+        """Replays a dead letter of "steady", which only deployments cancel."""
+        has_level = self._has_level(levels.REPLAYS_AFTER_RETIREMENT)
+        listed = (await self._call("dead_letters", execution_pb2.ListDeadLettersRequest())).dead_letters
+        engines = [node.live for node in self._nodes if node.is_up]
+        payloads = {
+            keys.unpack_id(key): value
+            for engine in engines[:1]
+            for key, value in StateView(engine.machine, engine.store).table("payloads")
+        }
+        dead = [one.execution.id for one in listed if payloads.get(one.execution.job_id) == b"steady.broken"]
+        if dead and has_level:
+            try:
+                await self._call("replay", execution_pb2.ReplayDeadLettersRequest(execution_ids=dead[:1]))
+            except IllegalTransition as error:
+                raise Violation(f"a deployment has stranded the dead letter {dead[0]}") from error
+            except ExecutionNotFound:
+                # Another replica has replayed it, and retention has removed it since.
+                return
+            self._ledger.count("replays")
+
+    async def _send_renewal(self) -> None:
+        """Repeats one send for next year, also after the age at which request ids expire."""
+        if self._has_level(levels.REQUEST_IDS_FROM_DUE_TIME):
+            renewal = job(f"renewal {self.number}", delay={"seconds": 365 * 86_400})
+            request = job_pb2.CreateJobRequest(job=renewal, request_id=f"renewal-{self.number}")
+            first, self._renewal = self._renewal, (await self._call("create", request)).job.id
+            if first not in (0, self._renewal):
+                raise Violation(f"one request id has created the jobs {first} and {self._renewal}")
+
+    def _has_level(self, level: int) -> bool:
+        return any(node.is_up and node.live.machine.level >= level for node in self._nodes)
 
     async def _deploy_other(self) -> None:
         foreign = job("foreign", name="foreign", cron={"expression": "*/5 * * * * *"})

@@ -32,7 +32,8 @@ def drawn_application(rng: random.Random, queue: str = "default") -> apply_pb2.A
         nodes = request.workflows.add(name=name).nodes
         nodes.add(name="root", job=job(f"{name}.root", **schedule, **shared))
         for handler in ("broken", "slow")[: rng.choice((0, 2, 2, 2))]:
-            nodes.add(name=handler, depends_on=[nodes[-1].name], job=job(f"{name}.{handler}", handler, **shared))
+            step = job(f"{name}.{handler}", handler, retry={"max_attempts": 2}, **shared)
+            nodes.add(name=handler, depends_on=[nodes[-1].name], job=step)
         last = job(f"{name}.last", **shared)
         nodes.add(name="last", depends_on=[nodes[-1].name], rule=job_pb2.DEPENDENCY_RULE_ALL_DONE, job=last)
     return request
