@@ -534,6 +534,9 @@ class Model:
             for job in self.downstreams(notification.job):
                 if notification.is_forwarded and job.workflow and job.workflow == notification.job.workflow:
                     continue
+                # The replay of a retired job sees its upstreams as they were at its cancel.
+                if job.is_cancelled and job.is_retired and any(one.is_open for one in job.executions):
+                    continue
                 if not any(job is late and notification is past for late, past in self._too_early):
                     self._receive(job, notification)
             if notification.job.recurs and (successor := notification.job.successor) and successor.recurs:

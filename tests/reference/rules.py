@@ -160,14 +160,16 @@ def check_limits(world: World, taken: list[Execution], asked: int) -> None:
 
 
 def ending_starts_nothing(world: World, step: Step) -> Iterator[str]:
-    """Reports new executions of ended jobs.
+    """Reports new executions of ended jobs, other than the replays of retired ones.
 
     A worker could lease one unless the entry that creates it also cancels it.
     """
     ended = {job.id for job in step.targets if (job.is_cancelled or job.is_gone) and (step.ends or job.is_retired)}
+    replays = {one.id for one in world.model.executions() if one.is_replay and one.job.is_retired}
     cancelled = {(one.index, one.execution_id) for one in world.seen.events if one.type == "EXECUTION_CANCELLED"}
     for event in world.seen.events:
         is_new = event.type == "EXECUTION_PENDING" and event.execution_id not in world.before.executions
+        is_new = is_new and event.execution_id not in replays
         if is_new and event.job_id in ended and (event.index, event.execution_id) not in cancelled:
             yield f"{world.model.jobs[event.job_id]} has started execution {event.execution_id}"
 

@@ -75,7 +75,7 @@ class Shop:
     def __init__(self, app: App, cluster: LocalCluster) -> None:
         self.cluster, self.is_fixed = cluster, False
         self.done: list[str] = []
-        app.task(name="load")(lambda: None)
+        app.task(name="load")(lambda: "rows")
         child = app.task(name="child")(lambda: self.done.append("child"))
 
         def report() -> None:
@@ -85,6 +85,7 @@ class Shop:
             context.wait()
             if not self.is_fixed:
                 raise PermanentError("the refunds are missing")
+            assert all(b"rows" in context.get_upstream_result(one.job_id) for one in context.all_upstreams)
             context.sleep(HOUR)
             self.done.append(f"{context.handler} of {context.scheduled_for:%a}")
 

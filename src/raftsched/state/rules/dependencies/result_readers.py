@@ -25,6 +25,7 @@ from raftsched.store.jobs.dependency_rows import (
     Outcome,
     upstreams_of,
 )
+from raftsched.store.jobs.retired_replays import takes_replays
 
 # The most rows that one retention slice reads to find out whether failed upstreams can still be replayed. Beyond this
 # bound a result is assumed to be needed, and is examined again later.
@@ -161,8 +162,10 @@ class ResultReaders:
         """Returns None if the run itself is open. Otherwise returns the upstream runs whose success could revive it."""
         writer, tables = self._context.writer, self._context.tables
         job_row = job_table.get(writer, packed_job)
-        if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+        if job_row is None or not takes_replays(writer, self._context.level, packed_job, job_row):
             return []
+        if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+            return None if self._has_unfinished(packed_job, instance, execution) else []
         if self._context.graph.is_end_pending(packed_job, instance):
             return None
         if (wait := writer.get(tables.waits, packed_job)) is not None:
