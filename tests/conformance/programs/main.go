@@ -73,6 +73,7 @@ func main() {
 func worker() *raftsched.Worker {
 	w := &raftsched.Worker{
 		Queues:      []string{cmp.Or(os.Getenv("QUEUE"), queue)},
+		Namespace:   os.Getenv("NAMESPACE"),
 		Concurrency: must(strconv.Atoi(cmp.Or(os.Getenv("SLOTS"), "4"))),
 		Grace:       must(time.ParseDuration(cmp.Or(os.Getenv("GRACE_MS"), "60000") + "ms")),
 		StuckAfter:  must(time.ParseDuration(cmp.Or(os.Getenv("STUCK_AFTER_MS"), "0") + "ms")),

@@ -337,7 +337,7 @@ async def test_handlers_of_every_kind_read_a_key_that_the_threadless_client_has_
         return (await asyncio.gather(context.aclaim_start(), context.aget_key(payload.decode())))[1]
 
     assert await asyncio.to_thread(put) == [b"2", None]
-    worker = Worker([node], queues=["marks"])
+    worker = Worker([node], namespace="marks", queues=["marks"])
     worker.handler("loop")(read)
     worker.handler("thread")(handlers_for_processes.read_key)
     worker.handler("process", process=True)(handlers_for_processes.read_key)
