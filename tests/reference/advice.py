@@ -16,7 +16,10 @@ _READS = ("why", "audit", "job get", "job occurrences", "execution get", "queue 
 # The condition under which each reason is true of a job, or of the execution that the explanation names.
 _OF_JOB: dict[str, Callable[[World, Job], bool]] = {
     "NOT_DUE": lambda world, job: job.state == "SCHEDULED" and job not in world.model.due(),
-    "FIRE_BACKLOG": lambda world, job: job in world.model.due(),
+    # A missed tick finds out that it must wait its turn only when it is fired.
+    "FIRE_BACKLOG": lambda world, job: (
+        job in world.model.due() or (world.is_queue_full and world.model.waits_its_turn(job))
+    ),
     "WAITS_FOR_KEY": lambda world, job: world.model.is_behind(job),
     "MERGED": lambda _, job: job.sends > 1,
     "JOB_PAUSED": lambda _, job: job.paused_ms > 0 or job.is_retired or job.is_queue_paused,

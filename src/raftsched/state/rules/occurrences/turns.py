@@ -4,7 +4,7 @@ A missed tick *waits its turn* while the overlap policy would skip it, or would 
 that tick, so nothing is stored for the later ones, and a pause or an update treats them like any missed ticks.
 
 A waiting job is postponed in the due index (EXTRA_PACED). With a `catch_up_interval`, it tries again after that time.
-Otherwise the end of an execution wakes it.
+Otherwise the end of an execution wakes it, and so does the tick's start deadline.
 """
 
 from raftsched.model import levels
@@ -16,8 +16,7 @@ from raftsched.state.rules.occurrences import catch_up
 from raftsched.store import keys, rows
 from raftsched.store.jobs import job_table
 
-# When a job tries again if nothing has woken it. Its place can also become free without the end of an execution, as
-# when the job replaces one that had another overlap policy.
+# When a job tries again if nothing has woken it, as when only its predecessor's orphans were in its way.
 RECHECK_MS = 10 * MINUTE_MS
 
 
@@ -33,6 +32,8 @@ def applies(context: ApplyContext, profile: Profile, packed_job: bytes, tick_ms:
 def wait(context: ApplyContext, profile: Profile, packed_job: bytes, job_row: bytes, tick_ms: int) -> None:
     """Returns the job to the due index, still waiting for this tick."""
     again_ms = context.now_ms + (profile.catch_up_interval_ms or RECHECK_MS)
+    if profile.start_deadline_ms and not profile.catch_up_interval_ms:
+        again_ms = min(again_ms, tick_ms + profile.start_deadline_ms)
     context.writer.put(context.tables.extras, keys.extra(packed_job, keys.EXTRA_PACED), keys.pack_id(again_ms))
     job_table.put(context.writer, packed_job, job_row := rows.changed_job(job_row, scheduled_for_ms=tick_ms))
     due_entry.put(context, packed_job, job_row)

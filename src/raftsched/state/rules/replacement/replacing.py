@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.occurrences import catch_up, overlap, overlap_queue, skipped, start_deadline
@@ -215,7 +216,11 @@ def _transfer_missed_ticks(context: ApplyContext, packed_job: bytes, job_row: by
     job_table.put(writer, taker, taker_row)
     catch_up.caught_up(context, taker, taker_row)
     if waits:
-        if (paced := writer.get(tables.extras, keys.extra(packed_job, keys.EXTRA_PACED))) is not None:
+        # A job whose tick waits its turn is postponed too. Its successor finds out by itself whether it must wait.
+        is_pace = context.level < levels.MISSED_TICKS_IN_TURN or all(
+            context.catalog.profile(row[rows.JOB_PROFILE]).catch_up_interval_ms for row in (job_row, taker_row)
+        )
+        if is_pace and (paced := writer.get(tables.extras, keys.extra(packed_job, keys.EXTRA_PACED))) is not None:
             writer.put(tables.extras, keys.extra(taker, keys.EXTRA_PACED), paced)
         due_entry.put(context, taker, taker_row)
     catch_up.keep_ticks(context, taker, taker_row)

@@ -9,7 +9,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.limits import DAY_MS
 from raftsched.state.rules.occurrences.turns import RECHECK_MS
-from raftsched.v1 import job_pb2
+from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.rules.occurrences.test_catch_up import ALL, ALLOW, CATCH_UP, OVERLAP, fire_all, make, ran, skips
 from tests.unit.state.support.firing_paths import on_both_paths
 from tests.unit.state.support.machines import MINUTE_MS, Node
@@ -69,6 +69,14 @@ def test_a_job_stays_behind_by_at_most_its_limit(node: Node) -> None:
     node.advance(5 * MINUTE_MS)
     drain(node)
     assert (ran(node, job), skips(node, job)) == ([1, 5, 6, 7], [(2, 4, 3, CATCH_UP)])
+
+
+def test_a_waiting_tick_is_skipped_at_its_start_deadline(node: Node) -> None:
+    job = behind(node, 2, overlap=SKIP, start_deadline_ms=2 * MINUTE_MS)
+    node.lease(node.open_session(ttl_ms=DAY_MS))
+    node.advance(2 * MINUTE_MS)
+    fire_all(node)
+    assert skips(node, job) == [(2, 2, 1, execution_pb2.SKIP_REASON_START_DEADLINE)]
 
 
 def test_an_interval_between_the_runs_still_holds(node: Node) -> None:
