@@ -82,6 +82,7 @@ func worker() *raftsched.Worker {
 		kind.register(w, name)
 	}
 	registerUnruly(w)
+	registerLimited(w)
 	handle(w, "long", long)
 	handle(w, "write", write)
 	handle(w, "write.keep", write)
@@ -463,6 +464,38 @@ func calls(client *raftsched.Client) {
 		}
 	}
 	check(lines.Err())
+}
+
+func registerLimited(w *raftsched.Worker) {
+	type order struct{ How string }
+	limited := func(ctx context.Context, e execution, o order) (any, error) {
+		fmt.Println("begin", e.ID)
+		class := "app.PaymentError"
+		switch o.How {
+		case "succeed":
+			return nil, nil
+		case "snooze":
+			return nil, raftsched.Snooze(0)
+		case "hang":
+			<-ctx.Done()
+		case "wait":
+			return raftsched.WaitSignal[any](ctx, e, "never")
+		case "declined":
+			class = "app.Declined"
+		case "step":
+			if e.Attempt > 1 {
+				must(raftsched.RunStep(ctx, e, "a", func() (string, error) { return "", nil }))
+			}
+		}
+		return nil, raftsched.RetryAfter(raftsched.WithClass(errors.New("declined"), class), 0)
+	}
+	for name, options := range map[string][]raftsched.Option{
+		"limited":       {raftsched.Retry(2, time.Second), raftsched.NonRetryable("app.Declined")},
+		"limited.once":  {raftsched.AtMostOnce()},
+		"limited.timed": {raftsched.Retry(1, time.Second), raftsched.RunTimeout(300 * time.Millisecond)},
+	} {
+		raftsched.NewTask[order, any](name, options...).Handle(w, limited)
+	}
 }
 
 func handle[In, Out any](w *raftsched.Worker, name string, function func(context.Context, execution, In) (Out, error)) {

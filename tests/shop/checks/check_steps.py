@@ -37,7 +37,7 @@ class Steps:
         name = f"steps-{len(app.handler_names)}"
         app.handler(name, strict=strict)(handler)
         with LocalCluster(app, raise_errors=False) as cluster:
-            job = cluster.client.create(name)
+            job = cluster.client.create(name, retry=RetryPolicy(max_attempts=3))
             cluster.advance(60)
             self.shipped = len(cluster.sent(ship))
             return cluster.client.get_execution(cluster.client.get(job.id).last_execution_id)
