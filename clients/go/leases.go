@@ -179,7 +179,7 @@ func (s *session) awaitUpgrade(message *pb.LeaseBatch) {
 	}
 }
 
-// onlyNamespace returns the namespace outside which executions are released (rule W62), or "" if the node decides. A
+// onlyNamespace returns the namespace outside which executions are released (rule W64), or "" if the node decides. A
 // token or a client certificate may give the worker another namespace than "default".
 func (s *session) onlyNamespace() string {
 	config := s.client.config

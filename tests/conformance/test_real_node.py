@@ -70,7 +70,7 @@ async def test_calls_and_a_worker_succeed_with_tls_and_tokens(
         ]
 
 
-@rule("W62")
+@rule("W64")
 async def test_a_worker_serves_the_namespace_of_its_token_and_no_other(
     worker: list[str], language: str, secured: SecuredCluster, admin: Client
 ) -> None:

@@ -40,7 +40,7 @@ async def test_all_streams_share_one_session_and_results_arrive(start_cluster: S
         await cluster.until(lambda: cluster.held_tokens == [])
 
 
-@rule("W62")
+@rule("W64")
 @pytest.mark.parametrize(("named", "other"), [("", "shop"), ("shop", "default")])
 async def test_a_worker_names_its_namespace_and_releases_executions_of_others(
     start_cluster: StartCluster, named: str, other: str
@@ -56,7 +56,7 @@ async def test_a_worker_names_its_namespace_and_releases_executions_of_others(
         assert (released, cluster.begins(foreign), cluster.failures()) == ({foreign.id}, 0, {})
 
 
-@rule("W62")
+@rule("W64")
 async def test_a_worker_of_all_namespaces_runs_each(start_cluster: StartCluster) -> None:
     async with start_cluster(variables={"NAMESPACE": "*"}) as cluster:
         assert cluster.all_messages("hello")[0].served_namespace == "*"

@@ -59,7 +59,7 @@ export class Leases {
 
   constructor(
     private readonly concurrency: number,
-    /** Unless it is empty, executions of other namespaces are released (rule W62). */
+    /** Unless it is empty, executions of other namespaces are released (rule W64). */
     private readonly onlyNamespace: string,
     private readonly prefetch: Prefetch,
     private readonly post: (message: ToHandlers) => void,

@@ -102,7 +102,7 @@ class Session:
         self.has_own_starts = has_own_starts
         self.stop_on_lapse = stop_on_lapse
         self._calls = calls
-        # Unless it is empty, executions of other namespaces are released (rule W62).
+        # Unless it is empty, executions of other namespaces are released (rule W64).
         self._only_namespace = only_namespace
         # Handlers that run for longer than this are reported to the cluster as started.
         self.started_after_s = welcome.started_after_ms / 1000
