@@ -17,7 +17,8 @@ from tests.conformance.running import output
 from tests.waiting import DEADLINE_S, eventually
 
 YEARLY = "0 0 1 1 *"
-SETTINGS = "retry", "queue", "priority", "run_timeout", "start_deadline", "at_most_once", "fifo", "retention"
+# The priority is left out, because `django.tasks` has its default in the middle of the range.
+SETTINGS = "retry", "queue", "run_timeout", "start_deadline", "at_most_once", "fifo", "retention"
 
 DJANGO = """
 import django

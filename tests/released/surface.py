@@ -147,7 +147,10 @@ REMOVED = {
 # Only the SDK constructs `Children`. `App` now names what its `**settings` took, which "call Worker" checks.
 _UNCHECKED_CONSTRUCTORS = {"call Children", "call App"}
 # The parameters whose defaults 2.0 has changed, as its changelog announces.
-_NEW_DEFAULTS = {f"call Worker.{method}": "strict" for method in ("task", "handler", "fallback")}
+_NEW_DEFAULTS = {
+    **{f"call Worker.{method}": ("strict",) for method in ("task", "handler", "fallback")},
+    "call RetryPolicy": ("max_attempts", "initial_backoff", "multiplier", "jitter", "backoff"),
+}
 
 
 def breaks(old: dict[str, Any], new: dict[str, Any]) -> list[str]:
@@ -166,7 +169,7 @@ def _break(name: str, old: Any, new: Any) -> str:
         return "is gone"
     match name.split()[0]:
         case "call":
-            return _break_of_call(old, new, _NEW_DEFAULTS.get(name))
+            return _break_of_call(old, new, _NEW_DEFAULTS.get(name, ()))
         case "bases":
             is_kept = set(old) <= set(new)
         case "argument":
@@ -180,14 +183,14 @@ def _break(name: str, old: Any, new: Any) -> str:
 _TUNING_PARAMETERS = {"prefetch_limit"}
 
 
-def _break_of_call(old: list[list[str]], new: list[list[str]], with_new_default: str | None) -> str:
+def _break_of_call(old: list[list[str]], new: list[list[str]], with_new_default: tuple[str, ...]) -> str:
     added = {name: (kind, default) for name, kind, default in new}
     for name, kind, default in old:
         if name not in added:
             return f"has lost the parameter {name}"
         new_kind, new_default = added.pop(name)
         # A required parameter may get a default: every existing call gives a value for it.
-        is_retuned = name in (*_TUNING_PARAMETERS, with_new_default) and new_default
+        is_retuned = name in (*_TUNING_PARAMETERS, *with_new_default) and new_default
         if new_kind != kind or (default and new_default != default and not is_retuned):
             return f"has changed the parameter {name}"
     before, now = ([name for name, kind, _ in listed if kind.startswith("POSITIONAL")] for listed in (old, new))

@@ -1998,9 +1998,14 @@ func (x *Dependencies) GetJobNames() []string {
 	return nil
 }
 
+// A policy that sets none of the fields from `max_attempts` to `backoff` gets the job's default for them. That is one
+// attempt for the handler "shell.run", and with `at_most_once`. It is three attempts, 1 s and 2 s apart, with a start
+// deadline below an hour, or ticks less than an hour apart (except in a named schedule). Otherwise it is ten attempts,
+// with delays that grow fourfold from 2 s to 10 minutes, and a jitter of 0.25. The defaults below complete a policy
+// that sets any of these fields.
 type RetryPolicy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The total number of attempts, including the first: 1–10,000; 3 when 0.
+	// The total number of attempts, including the first: 1–10,000. 0 means 3, or 1 where that is the job's default.
 	MaxAttempts uint32 `protobuf:"varint,1,opt,name=max_attempts,json=maxAttempts,proto3" json:"max_attempts,omitempty"`
 	// Delay before the second attempt; 1 s when unset.
 	InitialBackoff *durationpb.Duration `protobuf:"bytes,2,opt,name=initial_backoff,json=initialBackoff,proto3" json:"initial_backoff,omitempty"`

@@ -134,5 +134,5 @@ def test_a_failing_handler_is_not_paced_while_the_clock_stands_still(app: Worker
 
     cluster.raise_errors = False
     for _ in range(31):
-        cluster.client.create("refuses", delay=0)
+        cluster.client.create("refuses", delay=0, retry=RetryPolicy(max_attempts=3))
     assert [len(cluster.advance(seconds)) for seconds in (0, 1, 2)] == [31, 30, 30]

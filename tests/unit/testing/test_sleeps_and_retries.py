@@ -104,10 +104,17 @@ def test_a_bad_argument_is_a_permanent_error(
     assert (refusal.value.field.partition("[")[0], refusal.value.permanent) == (field, True)
 
 
+def test_a_step_gets_the_default_attempts_and_backoff_if_its_policy_names_neither(cluster: LocalCluster) -> None:
+    step = Service(cluster, *(ConnectionError("down") for _ in range(20)))
+    finish(cluster, lambda ctx: ctx.with_retry(RetryPolicy(non_retryable_errors=("KeyError",))).step("call", step.call))
+    assert len(step.calls_s) == 10
+    assert 38 * 60 < step.calls_s[-1] < 52 * 60
+
+
 @pytest.mark.parametrize(
     ("settings", "calls_s"),
     [
-        ({}, [0, 1, 3]),
+        ({"max_attempts": 3}, [0, 1, 3]),
         ({"max_attempts": 5, "multiplier": 3, "max_backoff": 10}, [0, 1, 4, 13, 23]),
         ({"max_attempts": 4, "backoff": Backoff.LINEAR}, [0, 1, 3, 6]),
         ({"backoff": Backoff.FIXED, "initial_backoff": 7_200}, [0, 7_200, 14_400]),
