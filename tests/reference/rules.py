@@ -165,7 +165,11 @@ def ending_starts_nothing(world: World, step: Step) -> Iterator[str]:
     A worker could lease one unless the entry that creates it also cancels it.
     """
     ended = {job.id for job in step.targets if (job.is_cancelled or job.is_gone) and (step.ends or job.is_retired)}
-    replays = {one.id for one in world.model.executions() if one.is_replay and one.job.is_retired}
+    replays = {
+        one.id
+        for one in world.seen.executions.values()
+        if one.cause == "REPLAY" and world.model.jobs[one.job_id].is_retired
+    }
     cancelled = {(one.index, one.execution_id) for one in world.seen.events if one.type == "EXECUTION_CANCELLED"}
     for event in world.seen.events:
         is_new = event.type == "EXECUTION_PENDING" and event.execution_id not in world.before.executions
