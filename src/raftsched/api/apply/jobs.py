@@ -28,7 +28,7 @@ def plan_job(job: job_pb2.Job, ctx: PlanContext) -> Plan:
     """Returns the plan for a job, whose namespace and name must be set. Errors have field paths relative to the job."""
     plan, asked = Plan(ctx, apply_pb2.RESOURCE_KIND_JOB, job.namespace, job.name), asked_times(job)
     stored = find_job_by_name(ctx.view, job.namespace, job.name)
-    check_weekdays(job.cron, stored and stored.schedule)
+    check_weekdays(job.cron, stored.schedule if stored else None)
     if stored is not None and stored.workflow:
         if reserves_name(stored, ctx):
             message = f"Job {stored.id}, a step of workflow {stored.workflow}, has the name {job.name!r}."

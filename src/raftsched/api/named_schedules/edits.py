@@ -107,7 +107,7 @@ class Changes:
         for at in self.ambiguous:
             stored = find_job_by_name(view, self.namespace, self.edits[at].name)
             with within(f"changes[{at}].save"):
-                check_weekdays(job_pb2.Job.FromString(self.edits[at].job).cron, stored and stored.schedule)
+                check_weekdays(job_pb2.Job.FromString(self.edits[at].job).cron, stored.schedule if stored else None)
 
     def _edit_of(self, change: job_pb2.ScheduleChange, *, is_alone: bool) -> Edit:
         name, action = job_name(change.handler, change.name), change.WhichOneof("action")

@@ -7,11 +7,11 @@ import pytest
 
 from raftsched.model import levels
 from raftsched.model.errors import JobStateForbids
+from raftsched.model.limits import DAY_MS
 from raftsched.state.commands.cancelled_backlog import RECHECK_MS
 from raftsched.state.results import ScheduleOutcome, SchedulesChanged
-from tests.unit.state.commands.test_schedule_edits import DAY_MS, MINUTELY, date, fire_for
 from tests.unit.state.support.machines import START_MS, Node
-from tests.unit.state.support.named_schedules import change_command
+from tests.unit.state.support.named_schedules import MINUTELY, change_command, date, fire_for
 
 FIRST, LATER = {"run_at": date(START_MS)}, {"run_at": date(START_MS + DAY_MS)}
 REMOVALS = [{"name": "7/a", "remove": True}, {"name": "7/", "remove_all": True}]

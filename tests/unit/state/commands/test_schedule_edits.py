@@ -12,11 +12,10 @@ from raftsched.state.results import Replayed, SchedulesChanged
 from raftsched.state.rules.executions import unfinished
 from raftsched.store import keys
 from tests.unit.state.support.machines import SNOOZED, Node
-from tests.unit.state.support.named_schedules import change_command
+from tests.unit.state.support.named_schedules import MINUTELY, change_command, date, fire_for
 from tests.unit.state.support.sealed import SealedNode
 
 MINUTE_MS, DAY_MS = 60_000, 86_400_000
-MINUTELY = {"interval": {"every": {"seconds": 60}}}
 
 
 @pytest.fixture
@@ -28,16 +27,6 @@ def save(node: Node, name: str = "a", *, saved_by: int | None = None, **job: Any
     change = {"name": name, "save": job, "saved_by_execution_id": saved_by}
     (outcome,) = node.want(SchedulesChanged, change_command(node.now_ms, change)).outcomes
     assert outcome.error is None
-
-
-def date(time_ms: int) -> dict[str, int]:
-    return {"seconds": time_ms // 1000}
-
-
-def fire_for(node: Node, minutes: int) -> None:
-    for _ in range(minutes):
-        node.advance(MINUTE_MS)
-        node.fire()
 
 
 def ready(node: Node) -> dict[str, int]:

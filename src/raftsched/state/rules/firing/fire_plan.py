@@ -15,7 +15,6 @@ from typing import NamedTuple
 
 import numpy as np
 
-from raftsched.model import levels
 from raftsched.model.limits import MISSED_AFTER_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
@@ -23,7 +22,7 @@ from raftsched.state.memory.profile_columns import ProfileColumns, Traits
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.firing import fire_singly
-from raftsched.state.rules.occurrences import catch_up, ran_ahead, skipped, start_deadline
+from raftsched.state.rules.occurrences import catch_up, ran_ahead, skipped, start_deadline, turns
 from raftsched.store import arrays, keys
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.jobs import job_table
@@ -114,7 +113,7 @@ class FirePlan:
             is_paced &= self.recurs & (self._having(lambda traits: traits.jitter_ms > 0) | (self.jitter_ms != 0))
             jobs = self._heads.ids[is_paced].tolist()
             self.jitter_ms[is_paced] = [*map(Profile.jitter_of, self._settings(is_paced), jobs)]
-        if context.level >= levels.MISSED_TICKS_IN_TURN and any(one.runs_missed_ticks for one in self._profiles.counts):
+        if any(traits.runs_missed_ticks for traits in self._profiles.counts) and turns.are_taken(context):
             self._find_turns()
         # It is also wrong if a negative due time was raised to 0.
         self.fires_singly |= self.recurs & (self.due_ms == 0)

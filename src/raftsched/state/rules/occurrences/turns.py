@@ -20,11 +20,15 @@ from raftsched.store.jobs import job_table
 RECHECK_MS = 10 * MINUTE_MS
 
 
+def are_taken(context: ApplyContext) -> bool:
+    return context.level >= levels.MISSED_TICKS_IN_TURN
+
+
 def applies(context: ApplyContext, profile: Profile, packed_job: bytes, tick_ms: int) -> bool:
     """Whether the tick is one that waits its turn, if the job has no place for it."""
     return (
         profile.runs_missed_ticks
-        and context.level >= levels.MISSED_TICKS_IN_TURN
+        and are_taken(context)
         and catch_up.is_missed(profile.due_ms(keys.unpack_id(packed_job), tick_ms), context.now_ms)
     )
 
@@ -42,7 +46,7 @@ def wait(context: ApplyContext, profile: Profile, packed_job: bytes, job_row: by
 
 def wake(context: ApplyContext, packed_job: bytes) -> None:
     """Makes the job due if it waits its turn. Call when a place of the job may have become free."""
-    if context.level < levels.MISSED_TICKS_IN_TURN:
+    if not are_taken(context):
         return
     again = context.writer.get(context.tables.extras, keys.extra(packed_job, keys.EXTRA_PACED))
     # A job that is due already may be in the hands of a Fire command, and so not in the index.

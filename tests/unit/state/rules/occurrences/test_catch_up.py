@@ -10,6 +10,7 @@ from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.support.firing_paths import on_both_paths, on_usual_path
 from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node, minute, minutely
+from tests.unit.state.support.missed_ticks import fire_all, make, ran, skips
 
 pytestmark = on_both_paths
 
@@ -22,43 +23,10 @@ PAUSED = execution_pb2.SKIP_REASON_PAUSED
 OVERLAP = execution_pb2.SKIP_REASON_OVERLAP
 
 
-def make(node: Node, *, cron: bool, ticks: int = 200, **settings: object) -> int:
-    """Creates a job that ticks every minute, starting at minute 1."""
-    if cron:
-        (job,) = node.create(ticks_ms=minutely(ticks), **settings)
-    else:
-        (job,) = node.create(every_ms=MINUTE_MS, due_ms=minute(1), **settings)
-    return job
-
-
-def ran(node: Node, job: int) -> list[int]:
-    """Returns the minutes that have an execution, oldest first."""
-    return [(row.scheduled_for_ms - START_MS) // MINUTE_MS for row in reversed(node.executions_of(job))]
-
-
 def last_ran(node: Node, job: int) -> int | None:
     """Returns the minute of the job's newest execution, without reading the others."""
     newest = node.job(job).last_execution
     return (node.execution(newest).scheduled_for_ms - START_MS) // MINUTE_MS if newest else None
-
-
-def skips(node: Node, job: int) -> list[tuple[int, int, int, int]]:
-    """Returns the skipped ranges as (first minute, last minute, count, reason)."""
-    return [
-        ((first - START_MS) // MINUTE_MS, (last - START_MS) // MINUTE_MS, count, reason)
-        for first, last, count, reason in node.skipped(job)
-    ]
-
-
-def fire_all(node: Node) -> int:
-    """Fires until nothing is due, and returns the number of commands."""
-    for commands in range(1, 1_000):
-        result = node.fire()
-        assert isinstance(result, Fired)
-        if not result.more:
-            node.check()
-            return commands
-    raise AssertionError("there is always more")
 
 
 @pytest.mark.parametrize("cron", [False, True])

@@ -10,13 +10,14 @@ from raftsched.model import levels
 from raftsched.model.limits import DAY_MS
 from raftsched.state.rules.occurrences.turns import RECHECK_MS
 from raftsched.v1 import execution_pb2, job_pb2
-from tests.unit.state.rules.occurrences.test_catch_up import ALL, ALLOW, CATCH_UP, OVERLAP, fire_all, make, ran, skips
 from tests.unit.state.support.firing_paths import on_both_paths
 from tests.unit.state.support.machines import MINUTE_MS, Node
+from tests.unit.state.support.missed_ticks import fire_all, make, ran, skips
 
 pytestmark = on_both_paths
 
-SKIP = job_pb2.OVERLAP_POLICY_SKIP
+SKIP, ALLOW, ALL = job_pb2.OVERLAP_POLICY_SKIP, job_pb2.OVERLAP_POLICY_ALLOW, job_pb2.CATCH_UP_POLICY_ALL
+CATCH_UP, OVERLAP = execution_pb2.SKIP_REASON_CATCH_UP, execution_pb2.SKIP_REASON_OVERLAP
 # The settings, and how many runs they let be ready at once.
 POLICIES: dict[str, tuple[dict[str, Any], int]] = {
     "skip": ({"overlap": SKIP}, 1),
