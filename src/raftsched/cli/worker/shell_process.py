@@ -127,16 +127,19 @@ class CommandResult:
         return output[-OUTPUT_TAIL_BYTES:]
 
     def result(self) -> bytes:
-        """Returns the output as an execution's result.
+        """Returns the masked output as an execution's result.
 
         If it is too long, returns its tail below a line that says so.
         """
-        if self.output_bytes == len(self.kept_output):
-            return self.kept_output
+        output = masking.mask(self.kept_output.decode(errors="surrogateescape")).encode(errors="surrogateescape")
+        if self.output_bytes == len(self.kept_output) and len(output) <= MAX_SMALL_RESULT_BYTES:
+            return output
         heading = f"[the end of {self.output_bytes:,} bytes of output]\n".encode()
         # The start of the kept output is cut off to make space for the heading. That cut may fall inside a character,
         # so leading UTF-8 continuation bytes are dropped too.
-        return heading + self.kept_output[len(heading) :].lstrip(CONTINUATION_BYTES)
+        return heading + output[max(len(output) - MAX_SMALL_RESULT_BYTES, 0) + len(heading) :].lstrip(
+            CONTINUATION_BYTES
+        )
 
     def describe(self) -> str:
         """Returns an error message with the exit status and up to OUTPUT_TAIL_BYTES of output."""

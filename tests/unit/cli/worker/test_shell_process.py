@@ -407,3 +407,11 @@ def test_a_command_enters_a_home_that_root_cannot() -> None:
 def test_a_user_this_machine_does_not_know_is_refused() -> None:
     with pytest.raises(UserRefused, match="no user no-such-user on this machine"):
         account_for("no-such-user")
+
+
+@pytest.mark.parametrize("lines", [1, 3_000, 10_000])
+async def test_a_result_hides_the_password_of_a_url(account: Account, lines: int) -> None:
+    end = await run_command(f"yes 'pg://shop:Z@db/shop' | head -n {lines}; printf '\\377'", account=account)
+    assert end.result().endswith(b"pg://shop:***@db/shop\n\xff")
+    assert b"Z" not in end.result()
+    assert len(end.result()) <= MAX_SMALL_RESULT_BYTES
