@@ -45,13 +45,15 @@ _PUBLIC_HEADER = re.compile(r"accept(-.*)?|content-.*|host|user-agent", re.IGNOR
 _URL_USER = r"""://[^\s"/:\[]*+:"""
 # A password may have an unescaped "@" or "/", which is often why an error quotes it. Digits before a "/" are a port.
 _URL_PASSWORD = r"""[0-9]*+[^\s"@/][^\s"@/]*+/[^\s"@:]*+(?:@[^\s"/]*)?|[^\s"/]+"""
+# Its only group is the password.
+URL_LOGIN = f"{_URL_USER}({_URL_PASSWORD})@"
 _QUERY_PASSWORD = r"""[?&]password=([^\s"'&]+)"""
 # The secrets that are recognized by their form. Each pattern comes with a literal part, which is much faster to search
 # for. Its first group is the secret.
 _FORMS = (
     (TOKEN_PREFIX, re.compile(rf"({TOKEN_PREFIX}[0-9a-f]{{32,}})")),
     ("whsec_", re.compile(r"(whsec_[A-Za-z0-9+/]{32,}=*)")),
-    ("://", re.compile(f"{_URL_USER}({_URL_PASSWORD})@")),
+    ("://", re.compile(URL_LOGIN)),
     ("password=", re.compile(_QUERY_PASSWORD)),
     (
         "PRIVATE KEY-----",

@@ -6,14 +6,18 @@ people's secrets. A process's own secrets are known exactly, and `masking.py` ma
 
 import re
 
+from raftsched.common.masking import URL_LOGIN
+
 _SECRET_NAME = re.compile(
     r"passw(?:or)?d|passphrase|(?<!by)(?<!com)pass(?![a-z])|pwd?$|(?<![a-z])(?:pwd?|auth)(?![a-z])|auth$"
     r"|secret|token(?!i[sz])|credential|webhook|(?:api|access|private)key|[_.-]keys?(?![a-z])|(?-i:^KEY(?![A-Z]))",
     re.IGNORECASE,
 )
-# These names say where a secret is or whose it is, switch a prompt on or off, or are the shell's own.
+# These names say where, whose or of what kind a secret is, switch a prompt on or off, or are the shell's own.
 _HARMLESS_NAME = re.compile(
-    r"(?:file|path|dir|[_-](?:command|cmd|id|stdin|user|host|port))\Z|\A(?-i:(?:OLD)?PWD\Z|--no-|--ask-)", re.IGNORECASE
+    r"(?:file|path|dir|[_-](?:command|cmd|id|stdin|user|host|port|sock|type|size|length|age|expiry|ttl))\Z"
+    r"|\A(?-i:(?:OLD)?PWD\Z|--no-|--ask-)",
+    re.IGNORECASE,
 )
 # A path, a switch, or a value that is masked already.
 _HARMLESS_VALUE = re.compile(r"~?(?:/[a-z0-9_.-]++){2,}|(?i:true|false|yes|no|none|on|off)|[0-9]?|\*++")
@@ -28,6 +32,7 @@ FORMS = tuple(
     (place, re.compile(form))
     for place, form in (
         ("a URL", r"://[^\s/:@]*+:([^\s/]+)@"),
+        ("a URL", URL_LOGIN),
         ("a URL", r"""[?&]key=([^\s"'&;|]++)"""),
         ("a URL", r"(?:hooks\.slack\.com/services|/api/webhooks)/([\w/-]++)"),
         ("a header", r"""(?i)authorization["']?: *+["']?(?:\w++ ++|(?=[^\s"']{16}))([^\s"']{6,}+)"""),

@@ -250,9 +250,9 @@ def _reader(file: Path, system: bool | None, user: str | None, *, sync: bool) ->
         except ValueError as error:
             raise Failure(f"{file}: {error}", exit_code=USAGE) from error
         if sync and parsed.is_blank:
-            # An empty file usually means that the program which should have written it failed.
+            # Usually the program that should have written the file failed, or the host's lines were moved already.
             raise Failure(
-                f"{file} is empty, and --sync would cancel all jobs of its source",
+                f"{file} has no schedule line, and --sync would cancel all jobs of its source",
                 exit_code=USAGE,
                 advice="to cancel them all, import a file that holds only a comment",
             )

@@ -104,7 +104,8 @@ class Crontab:
 
     `names` maps the number of a schedule line, even a refused one, to the name in the `# name:` comment above it.
     `ignored_stderr` has the numbers of the lines below `# stderr: ignore`, and `harmless` the exit statuses from
-    `# harmless:`. No text is masked yet. `is_blank` says that the file has not even a comment.
+    `# harmless:`. No text is masked yet. `is_blank` says that the file has nothing but settings, not even
+    a comment.
     """
 
     entries: list[Entry] = field(default_factory=list)
@@ -136,7 +137,8 @@ def parse_crontab(content: bytes, *, system: bool, dialect: str | None = None) -
     for number, text in used:
         reader.read(number, text, has_line_end=number < len(lines))
     _read_comments(texts, reader.crontab)
-    reader.crontab.is_blank = not whole.strip()
+    has_comment = any(text.startswith("#") for _, text in texts)
+    reader.crontab.is_blank = not (has_comment or reader.crontab.entries or reader.crontab.refused)
     return reader.crontab
 
 

@@ -172,8 +172,9 @@ def test_a_running_command_finishes_after_its_line_is_edited_and_removed(cli: Co
 def test_sync_cancels_all_jobs_only_for_a_non_empty_file(cli: CommandLine) -> None:
     arguments = ("crontab", "import", "-", "--source", "eve@host", "--user", "eve")
     (job,) = cli.document(*arguments, given=b"0 1 * * * a\n")["lines"]
-    code, error = cli.failure(*arguments, "--sync", given=b"\n")
-    assert (code, error["advice"]) == (2, "to cancel them all, import a file that holds only a comment")
+    for blank in (b"\n", b"MAILTO=ops\n"):
+        code, error = cli.failure(*arguments, "--sync", given=blank)
+        assert (code, error["advice"]) == (2, "to cancel them all, import a file that holds only a comment")
     assert cli.document("job", "get", str(job["job_id"]))["state"] == "SCHEDULED"
     (gone,) = cli.document(*arguments, "--sync", given=b"# none\n")["lines"]
     assert (gone["outcome"], gone["job_id"]) == ("cancelled", job["job_id"])

@@ -19,6 +19,8 @@ def output_of(text: str, *options: str) -> str:
         "MYSQL_PWD = $a hunter2 # old",
         "AWS_SECRET_ACCESS_KEY='/hunter2/Xy+z'",
         "DATABASE_URL=postgres://ann:p@hunter2@db/shop",
+        "@daily pg_dump postgres://ann:a/hunter2@db/shop",
+        "@daily pg_dump postgres://ann@server:hunter2@db/shop",
         "@daily PGPASSWORD='a hunter2' pg_dump +%F",
         '@daily sh -c "API_KEY=hunter2 sync"',
         "@daily docker run --env=DB_PASS=hunter2 x",
@@ -60,6 +62,8 @@ SSH_KEY=/root/.ssh/id_rsa
 KEYBOARD=de
 BYPASS=1
 TOKEN=
+SSH_AUTH_SOCK=/tmp/ssh-Xb/agent.1
+@daily certbot renew --key-type rsa --rsa-key-size 4096; clean --max-token-age 30
 @daily PGPASSWORD=$(cat /etc/pw) pg_dump -p 5432 --no-password shop
 @daily psql postgres://ann:$PW@db/shop
 @daily mysql -p"$PW" --password-file x; mkdir -p /a; curl https://example.com:8443/a@b
