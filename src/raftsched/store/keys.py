@@ -308,7 +308,7 @@ def job_name(namespace: str, name: str) -> bytes:
 IDEMPOTENCY_BYTES = 32
 
 
-# idempotency, for expiry: (time of insertion u64, one of the keys below) -> empty
+# idempotency, for expiry: (time from which the age counts u64, one of the keys below) -> usually empty
 def idempotency_time(time_ms: int, key: bytes) -> bytes:
     """Returns the key in the expiry index. With `key` b"", it sorts before every key inserted at that time."""
     return _ID.pack(time_ms) + key

@@ -69,6 +69,22 @@ def test_a_chosen_request_id_lasts_seven_days_from_its_due_time(
         assert [send(**timing) == job for timing, job in zip(timings, first, strict=True)] == kept
 
 
+@pytest.mark.parametrize("change", ["reschedule", "update", "pause"])
+def test_a_chosen_request_id_follows_its_postponed_job(app: App, cluster: LocalCluster, change: str) -> None:
+    renew = app.task(name="renew")(lambda: None).using(run_at=MONDAY + DAY, request_id="renewal")
+    cluster.add_worker(app)
+    job = renew.send().job_id
+    getattr(cluster.client, change)(job, **({} if change == "pause" else {"run_at": MONDAY + 30 * DAY}))
+    for _ in range(4):
+        pass_time(cluster, 9 * DAY)
+        assert renew.send().job_id == job
+    if change == "pause":
+        cluster.client.resume(job)
+    pass_time(cluster, 8 * DAY)
+    pass_time(cluster, 8 * DAY)
+    assert renew.send().job_id != job
+
+
 class Shop:
     """An application whose report charges in a step and in a child, and then fails until `is_fixed`."""
 

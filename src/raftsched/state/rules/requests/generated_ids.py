@@ -13,7 +13,7 @@ Invariant: a _STORED row exists exactly as long as its two rows in `idempotency`
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import islice, takewhile
 
 from raftsched.model.limits import MINUTE_MS
@@ -47,10 +47,9 @@ def note(context: ApplyContext, stored: Sequence[bytes], tags: Sequence[bytes]) 
     return own
 
 
-def forget(context: ApplyContext, index_keys: Sequence[bytes]) -> None:
+def forget(context: ApplyContext, index_rows: Mapping[bytes, bytes]) -> None:
     """Deletes the _STORED rows of these index rows of `idempotency`, which are about to expire by age."""
-    found = context.writer.get_many(context.tables.idempotency, index_keys)
-    if stored := [_STORED + tag + key[keys.ID_BYTES :] for key, tag in found if tag]:
+    if stored := [_STORED + tag + key[keys.ID_BYTES :] for key, tag in index_rows.items() if tag]:
         context.writer.delete_many(context.tables.generated_ids, stored)
 
 

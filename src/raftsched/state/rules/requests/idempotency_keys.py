@@ -7,7 +7,8 @@ Other calls keep their keys in the same table through `put`, and retention expir
 an SDK has generated leave much earlier; see generated_ids.py.
 
 The age of a create's key that its caller has chosen counts from the latest due time of its one-offs, if that is still
-to come. Otherwise a repeat could create a second job while the first one waits.
+to come. Otherwise a repeat could create a second job while the first one waits. Such a job may be rescheduled or paused
+meanwhile, so its key's index row has the value _OF_LATER_JOBS, and the jobs are read again before the key expires.
 """
 
 import zlib
@@ -22,9 +23,11 @@ from raftsched.state.rules.creation.columns import JobColumns
 from raftsched.state.rules.requests import generated_ids
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
+from raftsched.store.jobs import job_table
 
 FINGERPRINT_BYTES = 16
 _CHECKSUM_BYTES = 4
+_OF_LATER_JOBS = b"j"
 
 
 @dataclass(slots=True)
@@ -105,11 +108,12 @@ def put_each(
     context.writer.put_many(context.tables.idempotency, own, values)
     prefix = keys.idempotency_time(context.now_ms, b"")
     index_keys = [prefix + key for key in own]
-    for at, one_ms in enumerate(due_ms):
-        if one_ms > context.now_ms and not (tags and tags[at]):
-            index_keys[at] = keys.idempotency_time(one_ms, own[at])
-    if any(tags):
-        context.writer.put_many(context.tables.idempotency, index_keys, generated_ids.note(context, own, tags))
+    if due_ms or any(tags):
+        index_values = generated_ids.note(context, own, tags) if any(tags) else [b""] * len(own)
+        for at, one_ms in enumerate(due_ms):
+            if one_ms > context.now_ms and not (tags and tags[at]):
+                index_keys[at], index_values[at] = keys.idempotency_time(one_ms, own[at]), _OF_LATER_JOBS
+        context.writer.put_many(context.tables.idempotency, index_keys, index_values)
     else:
         context.writer.put_same(context.tables.idempotency, index_keys, b"")
 
@@ -131,17 +135,47 @@ def put(context: ApplyContext, key: bytes, value: bytes, request_id: str, due_ms
     context.writer.put(context.tables.idempotency, key, value)
     tags = generated_ids.tags_of(request_id)
     (tag,) = generated_ids.note(context, [key], [tags]) if tags else (b"",)
-    since_ms = context.now_ms if tags else max(context.now_ms, due_ms)
+    since_ms, tag = (due_ms, _OF_LATER_JOBS) if due_ms > context.now_ms and not tags else (context.now_ms, tag)
     context.writer.put(context.tables.idempotency, keys.idempotency_time(since_ms, key), tag)
 
 
 def forget_old(context: ApplyContext, before_ms: int, limit: int) -> int:
-    """Deletes up to `limit` keys whose age counts from before `before_ms`, and returns their number."""
+    """Deletes the keys whose age counts from before `before_ms`, or indexes them anew if their jobs were postponed.
+
+    Returns the work, which is at most `limit`. A key counts as one, or as the number of jobs that were read for it.
+    """
     end = keys.idempotency_time(max(before_ms, 0), b"")
-    found = timed_keys.find_before(context, context.tables.idempotency, end, limit)
-    generated_ids.forget(context, found)
-    timed_keys.remove(context, context.tables.idempotency, found)
-    return len(found)
+    writer, table = context.writer, context.tables.idempotency
+    expired: dict[bytes, bytes] = {}
+    work = 0
+    for index_key, tag in writer.get_many(table, timed_keys.find_before(context, table, end, limit)):
+        if work >= limit:
+            break
+        if tag != _OF_LATER_JOBS:
+            expired[index_key] = tag
+            work += 1
+            continue
+        key = index_key[keys.ID_BYTES :]
+        (known,) = find_each(context, [key]).values()
+        work += len(known.job_ids)
+        if (due_ms := _latest_due_ms(context, known.job_ids)) < before_ms:
+            expired[index_key] = b""
+        else:
+            writer.delete(table, index_key)
+            writer.put(table, keys.idempotency_time(due_ms, key), _OF_LATER_JOBS)
+    generated_ids.forget(context, expired)
+    timed_keys.remove(context, table, expired)
+    return min(work, limit)
+
+
+def _latest_due_ms(context: ApplyContext, jobs: Sequence[int]) -> int:
+    """Returns the latest due time of those that are uncancelled one-offs, or 0. A paused one is not due before now."""
+    latest_ms = 0
+    for _, job_row in job_table.get_many(context.writer, map(keys.pack_id, jobs)):
+        if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE and (state := job_row[rows.JOB_STATE]) != rows.JOB_CANCELLED:
+            earliest_ms = context.now_ms if state == rows.JOB_PAUSED else 0
+            latest_ms = max(latest_ms, earliest_ms, rows.number_at(job_row, rows.JOB_SCHEDULED_FOR))
+    return latest_ms
 
 
 def oldest_ms(context: ApplyContext) -> int | None:
