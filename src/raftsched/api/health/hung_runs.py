@@ -1,4 +1,4 @@
-"""Finds the health problems about runs that hang, and make their jobs skip tick after tick."""
+"""Finds the health problems about runs that hang, and make their jobs miss tick after tick."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -25,10 +25,13 @@ def hung_problems(view: View, hung: Sequence[HungRun]) -> list[HealthProblem]:
 def _describe(view: View, hung: HungRun) -> HealthProblem:
     (execution_row,) = ExecutionReader(view).get_all([keys.pack_id(hung.execution)])
     profile = get_profile(view, execution_row[rows.EXECUTION_PROFILE])
+    effect = f"skipped at least {hung.skips:,} ticks in a row"
+    if hung.waiting:
+        effect = f"not run at least {hung.skips + hung.waiting:,} ticks in a row"
     return problem(
         "HUNG_RUN",
-        f"{job_phrase(view, hung.job, profile.handler)}{place_phrase(profile.namespace)} has skipped at least"
-        f" {hung.skips:,} ticks in a row, because execution {hung.execution} seems to hang.",
+        f"{job_phrase(view, hung.job, profile.handler)}{place_phrase(profile.namespace)} has {effect},"
+        f" because execution {hung.execution} seems to hang.",
         "If it hangs, cancel the execution, and set a run timeout.",
         f"execution get {hung.execution}",
         since_ms=hung.since_ms,

@@ -6,6 +6,7 @@ was found but a bounded search stopped early.
 
 import asyncio
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from raftsched.api.executions.failure_ranking import FailureRanker
@@ -20,6 +21,7 @@ from raftsched.api.health.storage import assess_storage
 from raftsched.api.health.unserved import unserved_problems
 from raftsched.api.health.workers import absence_problems, reported_problems, without_workers_faults, worker_problems
 from raftsched.api.ports import Core
+from raftsched.api.schedules.preview import registered_plan
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.model.phrases import counted
 from raftsched.state.queries.backlogs import queue_figures
@@ -125,7 +127,7 @@ class HealthChecker:
             warnings = [one for one in alarms if one.kind == ALERT_KIND_STANDARD_ERROR]
             alarms = [one for one in alarms if one.kind != ALERT_KIND_STANDARD_ERROR and one.queue not in named]
             failures, minor_failures = failing_problems(view, failing)
-            hung, hung_work = hung_runs(view, now_ms)
+            hung, hung_work = hung_runs(view, now_ms, partial(registered_plan, view))
             hanging = hung_problems(view, hung)
             problems = [
                 *alerting.channel_problems(view),

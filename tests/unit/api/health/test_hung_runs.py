@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from raftsched.client import HealthProblem, JobSpec, OverlapPolicy, Retention
+from raftsched.client import CatchUpPolicy, HealthProblem, JobSpec, OverlapPolicy, Retention
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.state.results import Leased
 from raftsched.store import arrays
@@ -63,6 +63,21 @@ async def test_a_hung_run_is_a_problem_from_the_third_skip_to_its_end(harness: H
     assert found.summary == "The job backup has skipped at least 3 ticks in a row, because execution 1 seems to hang."
     assert (found.job_id, found.execution_id, found.since_time) == (job, 1, since)
     assert (await harness.client.health()).verdict == "UNHEALTHY"
+    harness.core.succeed(running)
+    assert await hung(harness) == []
+
+
+@pytest.mark.parametrize("timing", [{"every": MINUTE}, {"cron": "* * * * *"}])
+@pytest.mark.parametrize("policy", [{"overlap": OverlapPolicy.QUEUE}, {"catch_up": CatchUpPolicy.ALL}])
+async def test_ticks_that_wait_for_a_hung_run_count_like_skips(harness: Harness, timing: Any, policy: Any) -> None:
+    await harness.create(name="backup", **timing, **policy)
+    harness.fire_after(minutes=5, seconds=2)
+    running = lease(harness)
+    for _ in range(3):
+        assert await hung(harness) == []
+        tick(harness)
+    (found,) = await hung(harness)
+    assert found.summary == "The job backup has not run at least 3 ticks in a row, because execution 1 seems to hang."
     harness.core.succeed(running)
     assert await hung(harness) == []
 
