@@ -113,7 +113,7 @@ class ScheduleBatch:
             position, is_change, rest = error.field.removeprefix("changes[").partition("]")
             if is_change and position.isdecimal():
                 place = "job" if self.first is None else f"changes[{self.first + int(position)}]"
-                field = place + rest.removeprefix(".save")
+                field = place if rest == ".save" else place + rest.replace(".save.", ".", 1)
                 error.field, error.message = field, error.message.replace(error.field, field)
                 error.add_note(f"The change of the schedule {self.changes[int(position)].job_name} was refused.")
             raise

@@ -14,6 +14,7 @@ from raftsched.client import (
     Backoff,
     ExecutionState,
     InvalidField,
+    JobStateForbids,
     PermanentError,
     RetryPolicy,
     Snooze,
@@ -323,3 +324,19 @@ def test_a_run_saves_a_removed_schedule_only_if_it_has_removed_it(
     renew.recurring("a", run_at=MONDAY + 9 * HOUR).schedule(removes_itself, is_daily)
     assert hours(cluster, 10 * HOUR) == [9]
     assert len([*renew.schedules()]) == removes_itself
+
+
+def test_a_refused_save_names_its_field() -> None:
+    worker = Worker()
+
+    @worker.task(name="bill")
+    def bill() -> None:
+        with ThreadPoolExecutor() as web:
+            web.submit(bill.unschedule, "a").result()
+            web.submit(bill.recurring("a", run_at=MONDAY + 2 * DAY).schedule).result()
+
+    with LocalCluster(worker, now=MONDAY) as cluster:
+        bill.recurring("a", run_at=MONDAY + HOUR).schedule()
+        with pytest.raises(JobStateForbids) as refused:
+            cluster.advance(DAY)
+    assert refused.value.field == "job.saved_by_execution_id"
