@@ -292,7 +292,7 @@ def test_idempotency_keys_expire_and_can_then_be_reused(node: Node) -> None:
     assert not node.want(JobsCreated, create).existed
     for number in range(25):
         node.want(JobsCreated, create_command(1, due_ms=START_MS + YEAR_MS, key=f"k-{number}"))
-    node.advance(DAY_MS)
+    node.advance(YEAR_MS + DAY_MS)
     assert node.want(JobsCreated, create).existed
     assert node.reclaim_all(request_id_age_ms=DAY_MS) == 0
     node.advance(1)
