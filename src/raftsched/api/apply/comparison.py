@@ -125,7 +125,7 @@ class Comparison:
         assert stored is not None
         refuse_output_fields(job)
         refuse_key(job)
-        self._stored, self._now_ms, self._level = stored, now_ms, level_of(ctx.view)
+        self._stored, self._now_ms, self._level = stored, now_ms, ctx.compared_level or level_of(ctx.view)
         asked = asked_times(job)
         before = asked if before is None else before
         self.job = with_stored_bounds(job, stored, before, now_ms)

@@ -51,6 +51,8 @@ class PlanContext:
     request_id: str = ""
     # Whether another copy of the request has been completed, so that this one must change nothing.
     is_answered: bool = False
+    # The level whose default retry policy a stored job is compared with, in place of the cluster's.
+    compared_level: int | None = None
     # The stored row that each changed calendar will have after the request, by name. None means that the calendar is
     # pruned.
     calendars: dict[str, bytes | None] = field(default_factory=dict)

@@ -6,7 +6,8 @@ this request omits.
 """
 
 from collections.abc import Callable, Collection, Iterator
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from typing import Any, cast
 
 from google.protobuf.message import Message
@@ -23,7 +24,7 @@ from raftsched.api.schedules.calendar_service import checked_calendar
 from raftsched.inputs import validate
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import IdempotencyConflict, InvalidField, RaftschedError
 from raftsched.model.limits import APPLY_MAX_RESOURCES
 from raftsched.state.queries.calendars import count_users, get_calendar
@@ -80,7 +81,7 @@ class Resource:
         if plan.writes and ctx.request_id:
             plan.command.once.CopyFrom(self._once(ctx))
             if ctx.is_answered or was_applied(ctx.view, plan.command.once):
-                return self._repeat(plan, ctx, has_changed=plan.result.outcome != apply_pb2.ENSURE_OUTCOME_UNCHANGED)
+                return self._repeat(plan, ctx, has_changed=self._has_changed(plan, ctx))
         if plan.writes:
             ctx.replaced.update(plan.retiring_jobs)
         return plan
@@ -89,6 +90,13 @@ class Resource:
         asked = canonical_bytes(self.wanted) if self.path else b""
         fingerprint = keys.digest_key((ctx.owner.encode(), asked))[:FINGERPRINT_BYTES]
         return command_pb2.Once(about=declared_keys.about(self.key), key=ctx.request_id, fingerprint=fingerprint)
+
+    def _has_changed(self, plan: Plan, ctx: PlanContext) -> bool:
+        """Whether the resource differs from the request, which may have had the default retry policy of any level."""
+        if plan.result.outcome != apply_pb2.ENSURE_OUTCOME_UNCHANGED and plan.result.differences:
+            with suppress(RaftschedError):
+                plan = self.planner(self.wanted, replace(ctx, compared_level=levels.LOWEST))
+        return plan.result.outcome != apply_pb2.ENSURE_OUTCOME_UNCHANGED
 
     def _repeat(self, plan: Plan, ctx: PlanContext, *, has_changed: bool) -> Plan:
         """Turns the plan into a no-op, because an earlier call with the same request id has already applied it.

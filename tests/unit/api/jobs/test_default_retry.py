@@ -9,7 +9,16 @@ from typing import Any
 import numpy as np
 import pytest
 
-from raftsched.client import LONG_RETRY, Client, EnsureOutcome, IdempotencyConflict, JobSpec, Node, RetryPolicy
+from raftsched.client import (
+    LONG_RETRY,
+    Client,
+    EnsureOutcome,
+    IdempotencyConflict,
+    JobSpec,
+    Node,
+    RetryPolicy,
+    WorkflowSpec,
+)
 from raftsched.internal.v1.command_pb2 import Command, SetLevel
 from raftsched.model import levels
 from raftsched.state.queries.jobs import get_job
@@ -136,6 +145,18 @@ async def test_a_stored_job_keeps_its_policy_until_it_is_saved_again(old: tuple[
     (applied,) = await client.apply([spec])
     assert ("retry.max_attempts", "3", "10") in [(one.field, one.before, one.after) for one in applied.differences]
     assert (await client.get("nightly")).retry == LONG_RETRY
+
+
+async def test_a_repeated_apply_may_cross_the_rise_of_the_level(old: tuple[Api, Client]) -> None:
+    (api, client), job = old, JobSpec("h", name="nightly", cron="@daily")
+    deployment = [job, WorkflowSpec("flow", [Node("step", replace(job, name=None))])]
+    await client.apply(deployment, request_id="commit")
+    await rise(api)
+    assert {one.outcome for one in await client.apply(deployment, request_id="commit")} == {EnsureOutcome.UNCHANGED}
+    assert (await client.get("nightly")).retry == SHORT
+    await client.update("nightly", retry={"max_attempts": 4})
+    with pytest.raises(IdempotencyConflict, match="has changed since"):
+        await client.apply(deployment, request_id="commit")
 
 
 async def test_a_repeat_may_cross_the_rise_of_the_level(old: tuple[Api, Client]) -> None:
