@@ -76,6 +76,16 @@ def test_an_execution_shows_its_output_and_is_retried_now(visitor: Visitor, shop
     assert len(shop.get(f"jobs/{job}/executions")["items"]) == 1
 
 
+def test_a_dead_letter_does_not_count_as_unfinished(visitor: Visitor, shop: Shop, name: str) -> None:
+    job = shop.job(name, handler="stock.import", cron_expr=f"15 {quiet_hour()} * * *", max_attempts=1)
+    shop.call("POST", f"jobs/{job}:trigger")
+    shop.run_of(job, "DEAD_LETTER")
+    visitor.open(shop.url, f"jobs/{job}")
+    visitor.press("Run now")
+    expect(visitor.dialog.get_by_role("button", name="Run now")).to_be_enabled()
+    expect(visitor.dialog).not_to_contain_text("has not finished")
+
+
 def test_a_completed_job_is_paused_and_cancelled_for_its_queued_run(visitor: Visitor, shop: Shop, name: str) -> None:
     job = shop.job(name, queue=name, interval={"every": "1s"}, overlap="QUEUE", max_runs=2)
     until(lambda: shop.get(f"jobs/{job}")["status"] == "COMPLETED", "the job has had its two ticks")

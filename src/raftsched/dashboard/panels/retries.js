@@ -17,13 +17,20 @@ const SEARCH_EVERY_MS = 3000;
 export const isWaiting = ({ status, waiting, attempt }) =>
   status === "FAILED" || (status === "SNOOZED" && (!waiting || isPause(waiting.signal)) && attempt > 0);
 
-/** @param {Api.Job} job */
-export const unfinishedExecutions = ({ job_id }) =>
-  read(
-    "GET /api/jobs/{job_id}/executions",
-    { job_id, statuses: ["PENDING", "LEASED", "RUNNING", "FAILED", "SNOOZED"] },
-    { everyMs: SEARCH_EVERY_MS },
-  );
+/**
+ * The retries need a search of their own, because the status FAILED also matches dead letters.
+ * @param {Api.Job} job
+ */
+export function unfinishedExecutions({ job_id }) {
+  const endpoint = "GET /api/jobs/{job_id}/executions";
+  const options = { everyMs: SEARCH_EVERY_MS };
+  const retrying = read(endpoint, { job_id, retrying: true }, options);
+  const others = read(endpoint, { job_id, statuses: ["PENDING", "RUNNING", "SNOOZED"] }, options);
+  return {
+    data: retrying.data && others.data && { items: [...others.data.items, ...retrying.data.items] },
+    problem: retrying.problem ?? others.problem,
+  };
+}
 
 /** @param {Api.Execution} run */
 export async function retryExecution({ execution_id }) {
