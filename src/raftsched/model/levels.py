@@ -46,7 +46,7 @@ UNDONE_POSTPONEMENTS = 9  # A named schedule that gets a date back which its unf
 MISSED_TICKS_IN_TURN = 9  # Under the catch-up policy ALL, a missed tick waits for the job's unfinished runs.
 LOCAL_INTERVAL_STARTS = 9  # An interval with a time zone stores the UTC offset of its start.
 STORED_STANDINGS = 9  # A recurring job has a row while an unsuccessful run counts against it.
-PARKED_RUNS = 9  # The unstarted runs of a dormant job wait outside the ready queue.
+DORMANT_RUNS = 9  # The unstarted runs of a dormant job wait outside the ready queue.
 KEPT_OVERLAP_SKIPS = 9  # Retention keeps the ticks that were skipped since a job's unfinished, newest execution fired.
 
 

@@ -166,7 +166,7 @@ RECLAIM_PHASE, RECLAIM_KEY = 0, slice(1, None)
 # * EXTRA_SCHEDULE_RECORD and EXTRA_REMOVED_SCHEDULE: see store/jobs/schedule_records.py.
 # * EXTRA_LAST_RUN_DATE: the scheduled time u64 of a named schedule's last run before its timing last changed.
 #   See state/commands/named_schedules/last_run.py.
-# * EXTRA_PARKED: the ids u64 of a dormant job's parked executions; see state/rules/occurrences/parking.py.
+# * EXTRA_DORMANT_RUNS: the ids u64 of a dormant job's deferred executions; see state/rules/occurrences/dormant_runs.py.
 WAITING = struct.Struct(">QBI")
 PAUSE = struct.Struct(">QQ")
 

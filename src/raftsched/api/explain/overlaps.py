@@ -19,7 +19,7 @@ _MAX_COUNTED = 10_000
 def explain_overlap(ctx: ExplainContext, record: ExecutionRecord, subject: str) -> list[Explanation]:
     """Explains an execution that the overlap policy defers, or a retry that waits for its earlier attempt to stop."""
     packed_job, settings = keys.pack_id(record.row.job), record.profile
-    if keys.pack_id(record.id) in dormancy.parked_runs(ctx.view, packed_job):
+    if keys.pack_id(record.id) in dormancy.deferred_runs(ctx.view, packed_job):
         summary = f"{subject} waits for its job to resume, because no worker had its task"
         return [make_explanation("JOB_PAUSED", summary, "ask about the job", f"why {record.row.job}")]
     if record.row.token:

@@ -21,7 +21,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, Ensured
 from raftsched.state.rules.jobs import completed_pause, declarations
 from raftsched.state.rules.jobs import lookup as job_lookup
-from raftsched.state.rules.occurrences import parking
+from raftsched.state.rules.occurrences import dormant_runs
 from raftsched.state.rules.occurrences.processed_ticks import last_processed_ms
 from raftsched.state.rules.replacement import pruning, replacing, retired
 from raftsched.state.rules.stopping import pausing, schedule_end
@@ -55,7 +55,7 @@ def apply_ensure(context: ApplyContext, change: command_pb2.Ensure) -> Ensured:
         update.write_update(context, one)
     if declared.kind == apply_pb2.RESOURCE_KIND_JOB and (change.prunes or change.HasField("create")):
         # A job retires only once its runs have ended.
-        parking.unpark(context, keys.pack_id(declared.id), is_unwanted=change.prunes)
+        dormant_runs.release(context, keys.pack_id(declared.id), is_unwanted=change.prunes)
     match change.WhichOneof("op"):
         case "create":
             created = _create(context, change, range(declared.id, declared.id + declared.count))
@@ -92,7 +92,7 @@ def _set_dormant(context: ApplyContext, change: command_pb2.Ensure) -> None:
     job = change.declaration.id
     if change.is_dormant and _state(context, job) not in rows.PAUSED_STATES:
         pausing.pause_job(context, command_pb2.PauseJob(job=job, note=dormancy.NOTE))
-        parking.park(context, keys.pack_id(job))
+        dormant_runs.defer(context, keys.pack_id(job))
     elif not change.is_dormant and dormancy.is_dormant(context.writer, job):
         resume_job(context, command_pb2.ResumeJob(job=job))
 

@@ -22,7 +22,7 @@ from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.jobs import completed_pause, operation_queue
 from raftsched.state.rules.jobs import lookup as job_lookup
-from raftsched.state.rules.occurrences import catch_up, outages, overlap, parking
+from raftsched.state.rules.occurrences import catch_up, dormant_runs, outages, overlap
 from raftsched.state.rules.replacement import retired
 from raftsched.state.rules.stopping import pausing, schedule_end
 from raftsched.store import keys, rows
@@ -82,7 +82,7 @@ def resume_job(context: ApplyContext, command: command_pb2.ResumeJob, *, skips_d
         retired.refuse_new_work(context, packed_job)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_RESUMED, packed_job, job_row)
     _release_replaced(context, packed_job)
-    parking.unpark(context, packed_job)
+    dormant_runs.release(context, packed_job)
     if job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED:
         _resume_dependent(context, packed_job, job_row)
         return JobChanged(command.job)

@@ -79,7 +79,7 @@ def _awaited(context: ApplyContext, execution_key: bytes, execution_row: bytes) 
     """Returns what a FAILED or SNOOZED execution waits for; empty if that is only its retry."""
     if execution_row[rows.EXECUTION_CAUSE] & rows.HANDED_OVER:
         return "a retry that its worker has sent as another job; reschedule that job instead"
-    if execution_key in dormancy.parked_runs(context.writer, execution_row[rows.EXECUTION_JOB]):
+    if execution_key in dormancy.deferred_runs(context.writer, execution_row[rows.EXECUTION_JOB]):
         return "its job to resume"
     if places.is_deferred(execution_row):
         if not context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).has_key:

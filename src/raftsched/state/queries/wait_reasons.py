@@ -27,7 +27,7 @@ def execution_wait_reason(view: View, worker_groups_of: WorkerGroupsOf, record: 
     if record.profile.has_key and row.status == ExecutionState.SNOOZED and not row.token:
         return describe_job_ahead(key_holders.job_ahead(view, row.job))
     if row.changed_ms == NEVER_MS:
-        if keys.pack_id(record.id) in dormancy.parked_runs(view, keys.pack_id(row.job)):
+        if keys.pack_id(record.id) in dormancy.deferred_runs(view, keys.pack_id(row.job)):
             return "waits for its job to resume, because no worker had its task"
         ahead = "the timed-out handler of its last attempt to stop" if row.token else "earlier runs to end"
         return f"waits for {ahead}, because of its job's overlap policy"

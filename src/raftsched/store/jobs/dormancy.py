@@ -20,6 +20,8 @@ def is_dormant(reader: Reader, job: int) -> bool:
     return job_row is not None and job_row[rows.JOB_STATE] == rows.JOB_PAUSED
 
 
-def parked_runs(reader: Reader, packed_job: bytes) -> list[bytes]:
-    """Returns the keys of the executions that were parked; see state/rules/occurrences/parking.py."""
-    return id_columns.split_ids(reader.get(reader.tables.extras, keys.extra(packed_job, keys.EXTRA_PARKED)) or b"")
+def deferred_runs(reader: Reader, packed_job: bytes) -> list[bytes]:
+    """Returns the keys of the executions that were deferred; see state/rules/occurrences/dormant_runs.py."""
+    return id_columns.split_ids(
+        reader.get(reader.tables.extras, keys.extra(packed_job, keys.EXTRA_DORMANT_RUNS)) or b""
+    )

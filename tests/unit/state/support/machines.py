@@ -479,10 +479,10 @@ class Node:
             if key_holders.job_ahead(view, own[0]):
                 held.add(jobs[own[0]].last_execution)
         behind |= {number for number in held if number and not executions[number].token}
-        parked = {keys.unpack_id(key) for job in jobs for key in dormancy.parked_runs(view, keys.pack_id(job))}
-        parked = {one for one in parked & executions.keys() if executions[one].status == ExecutionState.SNOOZED}
-        assert all(jobs[executions[one].job].state == rows.JOB_PAUSED for one in parked)
-        assert behind - {0} | deferred | parked == {
+        dormant = {keys.unpack_id(key) for job in jobs for key in dormancy.deferred_runs(view, keys.pack_id(job))}
+        dormant = {one for one in dormant & executions.keys() if executions[one].status == ExecutionState.SNOOZED}
+        assert all(jobs[executions[one].job].state == rows.JOB_PAUSED for one in dormant)
+        assert behind - {0} | deferred | dormant == {
             number for number, row in executions.items() if row.changed_ms == NEVER_MS and not row.token
         }
         unfinished = [row.job for row in executions.values() if row.status not in TERMINAL and row.job in jobs]

@@ -2,7 +2,7 @@
 
 A tick may fire after the last worker with its task has stopped, and before the job turns dormant. In the ready queue,
 its run would lack a worker for good, and so spoil the verdict, the queue's age and the demand. But the worker may
-return, so the run is not cancelled. It is *parked*: SNOOZED until NEVER_MS, and listed in its job's EXTRA_PARKED.
+return, so the run is not cancelled. It is deferred: SNOOZED until NEVER_MS, and listed in its job's EXTRA_DORMANT_RUNS.
 That row may also list executions that have been cancelled since.
 """
 
@@ -16,35 +16,35 @@ from raftsched.store.jobs import dormancy, job_table
 from raftsched.v1.worker_pb2 import CANCEL_REASON_REQUESTED
 
 
-def park(context: ApplyContext, packed_job: bytes) -> None:
-    """Call when the job has turned dormant. Parks its ready runs that were never leased, and that no worker takes."""
-    if context.level < levels.PARKED_RUNS:
+def defer(context: ApplyContext, packed_job: bytes) -> None:
+    """Call when the job has turned dormant. Defers its ready runs that were never leased, and that no worker takes."""
+    if context.level < levels.DORMANT_RUNS:
         return
-    parked = []
+    deferred = []
     (job_row,) = job_table.get_all(context.writer, [packed_job])
     for execution_key, execution_row in unfinished.in_flight(context, packed_job, job_row)[0]:
         is_ready = execution_row[rows.EXECUTION_STATUS] == ExecutionState.PENDING
         if is_ready and not any(execution_row[rows.EXECUTION_TOKEN]) and not _has_worker(context, execution_row):
             revoke.leave_ready(context, execution_key, execution_row)
             retries.defer(context, execution_key, execution_row, NEVER_MS)
-            parked.append(execution_key)
-    if parked:
-        context.writer.put(context.tables.extras, keys.extra(packed_job, keys.EXTRA_PARKED), b"".join(parked))
+            deferred.append(execution_key)
+    if deferred:
+        context.writer.put(context.tables.extras, keys.extra(packed_job, keys.EXTRA_DORMANT_RUNS), b"".join(deferred))
 
 
-def unpark(context: ApplyContext, packed_job: bytes, *, is_unwanted: bool = False) -> None:
-    """Makes the job's parked runs ready. If its schedule `is_unwanted`, cancels those that no worker would take."""
-    if not (listed := dormancy.parked_runs(context.writer, packed_job)):
+def release(context: ApplyContext, packed_job: bytes, *, is_unwanted: bool = False) -> None:
+    """Makes the job's deferred runs ready. If its schedule `is_unwanted`, cancels those that no worker would take."""
+    if not (listed := dormancy.deferred_runs(context.writer, packed_job)):
         return
-    context.writer.delete(context.tables.extras, keys.extra(packed_job, keys.EXTRA_PARKED))
+    context.writer.delete(context.tables.extras, keys.extra(packed_job, keys.EXTRA_DORMANT_RUNS))
     found = context.executions.get_many(listed)
-    parked = {key: row for key, row in found if row[rows.EXECUTION_STATUS] == ExecutionState.SNOOZED}
-    unwanted = [key for key, row in parked.items() if is_unwanted and not _has_worker(context, row)]
-    revoke.revoke_all(context, [(key, parked.pop(key)) for key in unwanted], CANCEL_REASON_REQUESTED)
-    for execution_key, execution_row in parked.items():
+    deferred = {key: row for key, row in found if row[rows.EXECUTION_STATUS] == ExecutionState.SNOOZED}
+    unwanted = [key for key, row in deferred.items() if is_unwanted and not _has_worker(context, row)]
+    revoke.revoke_all(context, [(key, deferred.pop(key)) for key in unwanted], CANCEL_REASON_REQUESTED)
+    for execution_key, execution_row in deferred.items():
         retries.leave_backoff(context, execution_key, execution_row)
-    if parked:
-        retries.make_retries_ready(context, [*map(keys.unpack_id, parked)])
+    if deferred:
+        retries.make_retries_ready(context, [*map(keys.unpack_id, deferred)])
 
 
 def _has_worker(context: ApplyContext, execution_row: bytes) -> bool:
