@@ -39,10 +39,16 @@ def test_a_seed_also_decides_what_the_sdks_workers_do(tmp_path_factory: pytest.T
     ],
 )
 def test_each_fault_is_noticed_without_its_remedy(
-    tmp_path: Path, fault: str, remedy: str, replacement: object, violation: str
+    tmp_path_factory: pytest.TempPathFactory, fault: str, remedy: str, replacement: object, violation: str
 ) -> None:
-    with mock.patch(f"raftsched.{remedy}", replacement), pytest.raises(Violation, match=violation):
-        run_half_dead_links(fault, 1, tmp_path)
+    def run(seed: int) -> None:
+        run_half_dead_links(fault, seed, tmp_path_factory.mktemp("run"))
+
+    # In about half of the seeds, an ordinary election happens to replace a lossy leader in time.
+    with mock.patch(f"raftsched.{remedy}", replacement), pytest.raises(Violation, match=violation):  # noqa: PT012
+        for seed in range(1, 13):
+            run(seed)
+    run(seed)
 
 
 @pytest.mark.parametrize("seed", seeds(1, 12, first=1))

@@ -134,7 +134,7 @@ async def test_native_tasks_share_a_queue_with_celery(served: Shop) -> None:
     queue = f"{served.namespace}.celery"
     job = await asyncio.to_thread(served.client.create, "native.greet", queue=queue)
     assert await asyncio.to_thread(served.get, served.send("add", 1, 2)) == 3
-    native = Worker(list(served.cluster.addresses.values()), queues=[queue])
+    native = Worker(list(served.cluster.addresses.values()), queues=[queue], namespace=served.namespace)
     native.handler("native.greet")(lambda context: context.attempt)
     serving = asyncio.create_task(native.serve())
     await eventually(lambda: native.stats.confirmed)
