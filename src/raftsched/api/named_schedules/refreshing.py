@@ -108,6 +108,9 @@ def _refreshed(stored: job_pb2.Job, task: job_pb2.Job, record: ScheduleRecord, n
             job.labels.update({**task.labels, **{key: labels[key] for key in labels if f"labels.{key}" in own}})
         else:
             job.labels.update({**labels, **task.labels})
+    if "retry" in taken and job.at_most_once and not task.at_most_once:
+        # The task's attempts were not chosen for a job that starts at most once, so they can only lower the schedule's.
+        job.retry.max_attempts = min(task.retry.max_attempts or 1, stored.retry.max_attempts)
     if not job.concurrency_key and job.concurrency_limit == 1 and "concurrency_limit" not in own:
         # The limit is only the default that the former key had brought with it.
         job.concurrency_limit = 0

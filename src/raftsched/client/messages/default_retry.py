@@ -1,8 +1,8 @@
 """Chooses the retry policy that an `App` sends for a task without one.
 
 The cluster decides the default (inputs/default_retry.py). An application can replace the long one, with
-`App(retry=...)`. It spells out LONG_RETRY too, because a cluster in the middle of an upgrade may still default to three
-attempts. Nodes take both forms for the same.
+`App(retry=...)`. It spells out LONG_RETRY too, and the single attempt of a job that starts at most once, because a
+cluster in the middle of an upgrade may still default to three attempts. Nodes take both forms for the same.
 """
 
 from collections.abc import Mapping
@@ -30,11 +30,13 @@ class DefaultRetry(NamedTuple):
         convert.job_message(JobSpec("task", retry=retry), "")
         return cls(retry or LONG_RETRY)
 
-    def policy(self, source: RetrySource) -> RetryPolicy | None:
-        if (usual := self.usual) is None or source != "quick":
+    def policy(self, source: RetrySource, *, at_most_once: bool) -> RetryPolicy | None:
+        if (usual := self.usual) is None or (source != "quick" and not at_most_once):
             return usual
         # The cluster chooses the attempts, but whatever the application's policy forbids stays forbidden.
         attempts = usual.max_attempts if (usual.max_attempts or _SHORT_ATTEMPTS) < _SHORT_ATTEMPTS else None
+        if at_most_once:
+            attempts = 1
         if attempts is None and usual.max_elapsed is None and not usual.non_retryable_errors:
             return None
         return RetryPolicy(attempts, max_elapsed=usual.max_elapsed, non_retryable_errors=usual.non_retryable_errors)

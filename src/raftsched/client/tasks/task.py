@@ -73,7 +73,8 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
         if self._schedule is None or self._schedule.retry is not None:
             return self._schedule
         source = default_source(self._templates.defaults.settings, self._schedule)
-        return replace(self._schedule, retry=self._origin._default_retry.policy(source))
+        retry = self._origin._default_retry.policy(source, at_most_once=self._schedule.at_most_once)
+        return replace(self._schedule, retry=retry)
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R_co:
         return cast("R_co", self._body.function(*args, **kwargs))
@@ -115,7 +116,8 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
             bound.apply_defaults()
             settings = settings | {"key": derive(*bound.args, **bound.kwargs)}
             require(settings["key"], str, "key")
-        if source != "own" and (retry := self._origin._default_retry.policy(source)):
+        at_most_once = bool(settings.get("at_most_once"))
+        if source != "own" and (retry := self._origin._default_retry.policy(source, at_most_once=at_most_once)):
             settings = settings | {"retry": retry}
         spec = JobSpec(self.name, payload=payload, content_type=_JSON, namespace=namespace, **settings)
         return TaskCall(self, spec)

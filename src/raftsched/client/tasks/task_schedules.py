@@ -47,10 +47,9 @@ class TaskDefaults:
 
     def with_retry(self, settings: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the settings with the task's default retry policy, if they have none."""
-        return {
-            **settings,
-            "retry": settings.get("retry") or self._origin._default_retry.policy(self.default_source),
-        }
+        at_most_once = bool(settings.get("at_most_once"))
+        default = self._origin._default_retry.policy(self.default_source, at_most_once=at_most_once)
+        return {**settings, "retry": settings.get("retry") or default}
 
     @cached_property
     def message(self) -> job_pb2.TaskSettings:

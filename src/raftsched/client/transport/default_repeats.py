@@ -17,7 +17,6 @@ from raftsched.client.messages import convert
 from raftsched.client.messages.default_retry import DefaultRetry
 from raftsched.client.messages.task_payloads import RetrySource
 from raftsched.client.types.policies import RetryPolicy
-from raftsched.client.types.values import JobSpec
 from raftsched.v1 import job_pb2
 
 Request = TypeVar("Request")
@@ -53,17 +52,18 @@ async def repeat_with_other_defaults(
     tried = [request]
     async with aclosing(_candidates(lambda: read(telling))) as candidates:
         async for default in candidates:
-            again = copy.deepcopy(request)
-            jobs, messages = jobs_of(again), {source: _job_with(default, source) for source in set(sources)}
-            for at in positions:
-                jobs[at].ClearField("retry")
-                jobs[at].MergeFrom(messages[sources[at]])
-            if again not in tried:
-                tried.append(again)
-                try:
-                    return await send(again)
-                except IdempotencyConflict:
-                    continue
+            # The previous release chooses a policy without regard to `at_most_once`.
+            for heeds_at_most_once in (True, False):
+                again = copy.deepcopy(request)
+                jobs = jobs_of(again)
+                for at in positions:
+                    jobs[at].ClearField("retry")
+                    if retry := default.policy(sources[at], at_most_once=heeds_at_most_once and jobs[at].at_most_once):
+                        convert.set_retry(jobs[at].retry, retry)
+                if again not in tried:
+                    tried.append(again)
+                    with suppress(IdempotencyConflict):
+                        return await send(again)
     raise conflict
 
 
@@ -89,9 +89,3 @@ async def _candidates(read: Callable[[], Awaitable[job_pb2.Job]]) -> AsyncGenera
     yield DefaultRetry.of(replace(stored, max_backoff=None))
     # It has attempts and a backoff too.
     yield DefaultRetry.of(RetryPolicy(max_elapsed=stored.max_elapsed, non_retryable_errors=stored.non_retryable_errors))
-
-
-def _job_with(default: DefaultRetry, source: RetrySource) -> job_pb2.Job:
-    """Returns a message with nothing but the policy."""
-    job = convert.job_message(JobSpec("task", retry=default.policy(source)), "")
-    return job_pb2.Job(retry=job.retry if job.HasField("retry") else None)

@@ -83,7 +83,6 @@ def test_the_test_kit_raises_the_first_error() -> None:
     ("settings", "is_quick"),
     [
         ({"retry": None}, False),
-        ({"at_most_once": True}, True),
         ({"start_deadline": 3_599}, True),
         ({"start_deadline": timedelta(hours=1)}, False),
         ({"every": 3_599}, True),
@@ -119,9 +118,33 @@ def test_using_chooses_the_default_by_the_settings_of_the_send() -> None:
     app = App()
     plain, urgent, own = task_of(app), task_of(app, "urgent", start_deadline=5), task_of(app, "own", retry=PICKY)
     assert policy_of(plain.using(priority=1)) == policy_of(urgent.using(start_deadline=None)) == LONG_RETRY
-    assert policy_of(plain.using(at_most_once=True)) is policy_of(plain.using(start_deadline=5)) is None
+    assert policy_of(plain.using(start_deadline=5)) is None
     assert policy_of(own.using(retry=None)) == LONG_RETRY
     assert policy_of(own.using(at_most_once=True)) == policy_of(plain.using(retry=PICKY)) == PICKY
+
+
+@pytest.mark.parametrize("default", [None, RetryPolicy(max_attempts=2), RetryPolicy(max_attempts=7)], ids=str)
+def test_no_default_gives_a_second_attempt_to_a_job_that_starts_at_most_once(default: RetryPolicy | None) -> None:
+    app = App(retry=default)
+    nightly, once = task_of(app, "nightly", at_most_once=True, cron="@daily"), task_of(app).using(at_most_once=True)
+    saves = [task.recurring("ada", cron="@daily").prepare().spec.retry for task in (nightly, once)]
+    assert [nightly.schedule.retry, policy_of(nightly), policy_of(once), *saves] == [RetryPolicy(max_attempts=1)] * 5
+
+
+@pytest.mark.usefixtures("cluster")
+def test_a_refresh_adds_no_attempts_to_a_schedule_that_starts_at_most_once() -> None:
+    task_of(App()).using(at_most_once=True).recurring("ada", cron="@daily").schedule()
+    deployed = task_of(App(), priority=1)
+    assert deployed.refresh_schedules().changed == 1
+    assert [(one.job.priority, one.job.retry.max_attempts) for one in deployed.schedules()] == [(1, 1)]
+
+
+def test_a_repeat_is_accepted_if_the_previous_release_gave_the_job_more_than_one_attempt(cluster: LocalCluster) -> None:
+    errors = ("ValueError",)
+    task = task_of(App(retry=RetryPolicy(5, non_retryable_errors=errors)), at_most_once=True).using(key="ada")
+    as_previous = replace(task.prepare().spec, retry=RetryPolicy(3, non_retryable_errors=errors))
+    first = cluster.client.create_spec(as_previous, request_id="once")
+    assert task.using(request_id="once").send().job_id == first.id
 
 
 def test_an_applications_policy_replaces_the_default_and_restricts_quick_attempts() -> None:
@@ -297,5 +320,5 @@ def test_an_outbox_row_of_an_earlier_release_has_the_default_unless_it_has_a_pol
 
 @pytest.mark.usefixtures("cluster")
 def test_a_repeat_may_differ_in_a_setting_of_a_task_whose_policy_the_cluster_has_chosen() -> None:
-    first, again = (task_of(App(), at_most_once=True, priority=one).using(request_id="once").send() for one in (1, 2))
+    first, again = (task_of(App(), start_deadline=60, priority=one).using(request_id="once").send() for one in (1, 2))
     assert again.job_id == first.job_id
