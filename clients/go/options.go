@@ -79,8 +79,8 @@ func RunTimeout(timeout time.Duration) Option {
 }
 
 // AtMostOnce lets no attempt start twice, for work that is not idempotent. Such a run continues through an outage, and
-// becomes a dead letter if its worker stays away for longer than [AtMostOnceGrace]. A failed attempt is still retried;
-// see [Retry].
+// becomes a dead letter if its worker stays away for longer than [AtMostOnceGrace]. A run has one attempt, unless
+// [Retry] gives more.
 func AtMostOnce() Option { return func(r *pb.CreateJobRequest) { r.Job.AtMostOnce = true } }
 
 // AtMostOnceGrace sets how long a run with [AtMostOnce] continues without contact between its worker and the cluster,

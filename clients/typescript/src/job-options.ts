@@ -46,7 +46,7 @@ export interface JobOptions extends Omit<JobInit, "handler" | "payload"> {
   maxDelayMs?: number;
   /**
    * Lets no attempt start twice, for work that is not idempotent. Such a run continues through an outage, and becomes a
-   * dead letter if its worker stays away for too long. A failed attempt is still retried.
+   * dead letter if its worker stays away for too long. A run has one attempt, unless `maxAttempts` gives more.
    */
   atMostOnce?: boolean;
   /** How long such a run continues without contact with the cluster, from 1 s to 7 days. Default: 1 hour. */

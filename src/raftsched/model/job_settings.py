@@ -116,7 +116,7 @@ SETTINGS = (
             bounds=(1, limits.RUN_TIMEOUT_MAX_MS)),
     Setting("at_most_once", "at_most_once", Topic.FAILURES,
             "Never start an attempt twice. A run continues through an outage, and is a dead letter if its worker dies. "
-            "Failed attempts are still retried, up to --max-attempts."),
+            "A run has one attempt, unless --max-attempts gives more."),
     Setting("at_most_once_grace", "at_most_once_grace_ms", Topic.FAILURES,
             "Longest outage through which a run with --at-most-once continues.  [default: 1h]",
             bounds=(limits.SECOND_MS, limits.AT_MOST_ONCE_GRACE_MAX_MS)),

@@ -104,7 +104,7 @@ class JobSpec:
             one.
         run_timeout: An attempt fails if it is still running this long after it was leased. Default: none.
         at_most_once: If true, no attempt starts twice. A run continues through an outage, and becomes a dead letter
-            if its worker dies. Failed attempts are still retried. See docs/at-most-once.md. Default: false.
+            if its worker dies. It has one attempt, unless `retry` names more. See docs/at-most-once.md. Default: false.
         at_most_once_grace: The longest outage that such a run outlasts. Default: 1 hour.
         fifo: If true, the job starts in due order with the other such jobs of its queue, priority and tenant, instead
             of sharing slot time by handler. Default: false.
