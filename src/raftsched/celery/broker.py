@@ -6,7 +6,7 @@ send has to import this module, so it imports only the parts of the SDK that a s
 
 import logging
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import cache
@@ -40,7 +40,14 @@ from raftsched.client.transport.request_ids import RequestIds
 from raftsched.client.types.broadcasts import Broadcast, ReceivedBroadcasts
 from raftsched.model import limits
 from raftsched.v1.access_pb2 import WhoAmIRequest, WhoAmIResponse
-from raftsched.v1.job_pb2 import CreateJobRequest
+from raftsched.v1.job_pb2 import (
+    JOB_STATE_CANCELLED,
+    JOB_STATE_COMPLETED,
+    CreateJobRequest,
+    JobFilter,
+    ListJobsRequest,
+    ReadOptions,
+)
 
 if TYPE_CHECKING:
     import grpc
@@ -57,6 +64,7 @@ Decide = Callable[["KeyValue"], "Sequence[KeyWrite]"]
 
 # How long a running task waits for the cluster. Celery would give up within seconds, and lose the rest of its chain.
 TASK_PATIENCE_S = 600.0
+_ENDED_STATES = (JOB_STATE_CANCELLED, JOB_STATE_COMPLETED)
 _RETRY_PAUSE_S = 0.5
 _READ_TIMEOUT_S = 10.0
 
@@ -193,6 +201,22 @@ class Broker:
         except JobNotFound:
             return None
         return None if never_runs(job) else job
+
+    def schedule_names(self, queue: str) -> Iterator[str]:
+        """Yields the names of the unfinished recurring jobs in one of the cluster's queues. Paused ones count."""
+        wanted = JobFilter(namespace=self.options.namespace, queue=queue, recurring=True)
+        request = ListJobsRequest(filter=wanted, read=ReadOptions(linearizable=True))
+        while True:
+            # A scan of many jobs outlasts the send timeout, so each page is a call of its own.
+            try:
+                page = self._call(lambda client: ClientRpc(client).call(lambda stubs: stubs.jobs.ListJobs, request))
+            except UnknownName:
+                # No job has used the queue or the namespace yet.
+                return
+            yield from (job.name for job in page.jobs if job.state not in _ENDED_STATES)
+            if not page.next_page_token:
+                return
+            request.page_token = page.next_page_token
 
     def occurrences(self, job_id: int, start: datetime) -> "list[Occurrence]":
         """Returns what has become of a schedule's ticks from `start` on, newest first."""

@@ -112,6 +112,11 @@ def handler_of(task_name: str) -> str:
     return _valid_name(task_name, _NOT_IN_HANDLERS, limits.HANDLER_MAX_LENGTH)
 
 
+def is_handler_under(handler: str, prefix: str) -> bool:
+    """Whether `handler_of` can have made the handler from a name that begins with `prefix`."""
+    return handler.startswith((prefix, _NOT_IN_HANDLERS.sub("_", prefix.lower())))
+
+
 def application_of(main: str) -> str:
     """Returns the owner of an application's schedules. With the cluster's prefix, it must be a valid queue name."""
     return _valid_name(f"celery.{main}", _NOT_IN_QUEUES, limits.QUEUE_MAX_LENGTH - len("tasks."))

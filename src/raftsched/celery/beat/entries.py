@@ -25,16 +25,18 @@ _RETRY = RetryPolicy(max_attempts=3)
 
 
 def options_for_entries(app: Celery, broker: Broker) -> Options:
-    """Returns the broker's options. If they lack `beat`, it is true if one of the entries already has a schedule.
+    """Returns the broker's options. If they lack `beat`, it is true if the application already has a schedule.
 
-    Celery's cleanup does not count, since `backend_cleanup` registers it alone. Raises BrokerUnavailable.
+    Its entry may have been renamed since. Celery's cleanup does not count, because `backend_cleanup` registers it
+    alone. Raises BrokerUnavailable.
     """
     options = broker.options
     if options.beat is not None or not internals.is_default_scheduler(app.conf.beat_scheduler):
         return options
     app.finalize()
-    names, own = Names(app.main, options), (name for name in app.conf.beat_schedule or () if name != CLEANUP)
-    return replace(options, beat=True) if any(broker.schedule(names.schedule(str(name))) for name in own) else options
+    names = Names(app.main, options)
+    is_taken_over = app.conf.beat_schedule and any(map(names.is_own_entry, broker.schedule_names(names.queue)))
+    return replace(options, beat=True) if is_taken_over else options
 
 
 class PlainEntries:

@@ -2,7 +2,7 @@
 
 import uuid
 
-from raftsched.celery.options import Options, application_of, handler_of
+from raftsched.celery.options import Options, application_of, handler_of, is_handler_under
 
 # The queue of ticks and of beat's lease. It is apart from the tasks' queues, so that a backlog delays no tick.
 _QUEUE = "celery.beat"
@@ -25,6 +25,10 @@ class Names:
     def schedule(self, entry_name: str) -> str:
         """Returns the name of an entry's job. It is its handler too, so only a process with that entry gets ticks."""
         return handler_of(f"beat:{self._main}:{entry_name}")
+
+    def is_own_entry(self, job_name: str) -> bool:
+        """Whether the job is that of an entry which this application has, or had. Celery's cleanup is not its own."""
+        return is_handler_under(job_name, f"beat:{self._main}:") and job_name != self.schedule(CLEANUP)
 
     def last_run_key(self, entry_name: str) -> str:
         """Returns the dedup key that has the time at which beat has last sent the entry."""

@@ -173,6 +173,11 @@ def test_without_the_option_workers_run_only_schedules_that_the_cluster_has(new_
     options["beat"] = None
     later = shop.start_worker()
     until(lambda: later.pid in senders(shop, "plain"), "a worker without the option sends the entry")
+    assert later.terminate() == 0
+
+    shop.settings["beat_schedule"] = every(1, "renamed")
+    renamed = shop.start_worker()
+    until(lambda: renamed.pid in senders(shop, "renamed"), "such a worker sends the entry under its new name")
 
 
 @pytest.mark.soak

@@ -11,6 +11,7 @@ from celery.beat import BeatLazyFunc, PersistentScheduler
 from celery.schedules import crontab
 
 from raftsched.celery.beat.entries import PlainEntries
+from raftsched.celery.beat.names import CLEANUP, Names
 from raftsched.celery.options import Options
 
 OPTIONS = Options(("a:7100",), beat=True)
@@ -71,6 +72,14 @@ def test_nothing_is_registered_with_another_scheduler_or_without_the_option() ->
     assert not PlainEntries(new_app(beat_scheduler="django"), OPTIONS).schedules
     for beat in (False, None):
         assert not PlainEntries(new_app(), Options(("a:7100",), beat=beat)).schedules
+
+
+@pytest.mark.parametrize("main", ["shop", "My Shop"])
+def test_an_application_knows_the_schedules_of_its_earlier_entries(main: str) -> None:
+    own, other = Names(main, OPTIONS), Names(f"{main}2", OPTIONS)
+    for entry in ("hourly", "Nightly report"):
+        assert (own.is_own_entry(own.schedule(entry)), own.is_own_entry(other.schedule(entry))) == (True, False)
+    assert not own.is_own_entry(own.schedule(CLEANUP))
 
 
 def test_two_applications_share_no_names() -> None:
