@@ -13,9 +13,11 @@ from raftsched.client import (
     Client,
     Context,
     IdempotencyConflict,
+    JobFailed,
     JobSpec,
     Node,
     NodeTooOld,
+    PermanentError,
     RetryPolicy,
     WaitTimeout,
     Worker,
@@ -190,6 +192,23 @@ def test_new_commands_work_at_the_old_level(mixed: MixedCluster, number: int, tm
     assert sync("0~30 4 * * Monday /bin/true\n@yearly /a\n@yearly /b\n") == ["registered"] * 3
     assert sync("0~30 4 * * Monday /bin/true\n@monthly /a\n") == ["unchanged", "replaced", "cancelled"]
     assert str(PREVIOUS) in command("cluster", "status", nodes=nodes).output
+
+
+async def test_the_command_line_lists_a_dead_letter_as_failed(client: Client) -> None:
+    queue = f"failing-{client.namespace}"
+    worker = Worker(client.addresses, namespace=client.namespace, queues=[queue])
+
+    @worker.handler("fail")
+    async def fail(_context: Context) -> None:
+        raise PermanentError("no")
+
+    async with serving(worker):
+        job = await client.create("fail", queue=queue)
+        with pytest.raises(JobFailed):
+            await client.wait_result(job.id, timeout=DEADLINE_S)
+    options = ("--last=failed", f"--queue={queue}", f"--namespace={client.namespace}")
+    listed = await asyncio.to_thread(command, "--json", "job", "list", *options, nodes=client.addresses)
+    assert [one["id"] for one in listed.document["jobs"]] == [job.id]
 
 
 @one_node
