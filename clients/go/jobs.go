@@ -121,15 +121,22 @@ func (c *Client) Cancel(ctx context.Context, jobID uint64) (*pb.Job, error) {
 }
 
 // CancelByKey cancels the waiting and the running job of a [JobKey], and returns their ids: none, one or two. Of the
-// options, only [Namespace] and [RequestID] have an effect.
+// options, only [Namespace], [RequestID] and [Tenant] have an effect. A tenant spares the jobs of other tenants.
 func (c *Client) CancelByKey(ctx context.Context, handler, key string, options ...Option) ([]uint64, error) {
 	create, err := createRequest(handler, nil, append(slices.Clip(options), JobKey(key)))
 	if err != nil {
 		return nil, err
 	}
-	response, err := pb.NewJobServiceClient(c).CancelJobsByKey(ctx, &pb.CancelJobsByKeyRequest{
-		Namespace: create.Job.Namespace, Handler: handler, Key: key, RequestId: create.RequestId,
-	})
+	request := &pb.CancelJobsByKeyRequest{
+		Namespace: create.Job.Namespace, Handler: handler, Key: key, Tenant: create.Job.Tenant, RequestId: create.RequestId,
+	}
+	response, err := pb.NewJobServiceClient(c).CancelJobsByKey(ctx, request)
+	var failure *Error
+	if errors.As(err, &failure) && failure.Reason == ErrInvalidField && failure.Metadata["number"] != "" {
+		// A node of the previous release does not know the field. In its cluster, tenants share the jobs of a key.
+		request.Tenant = ""
+		response, err = pb.NewJobServiceClient(c).CancelJobsByKey(ctx, request)
+	}
 	return response.GetJobIds(), err
 }
 

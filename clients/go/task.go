@@ -56,7 +56,8 @@ func (t Task[In, Out]) Create(ctx context.Context, client *Client, payload In, o
 
 // CancelByKey cancels the task's jobs with this key; see [Client.CancelByKey].
 func (t Task[In, Out]) CancelByKey(ctx context.Context, client *Client, key string, options ...Option) ([]uint64, error) {
-	return client.CancelByKey(ctx, t.name, key, slices.Concat(t.options, options)...)
+	// The task's own tenant is only a default, which the job's send may have overridden.
+	return client.CancelByKey(ctx, t.name, key, slices.Concat(t.options, []Option{Tenant("")}, options)...)
 }
 
 // Spec describes a job for [Client.CreateOrMerge], [Client.CreateMany] or [Spawn].

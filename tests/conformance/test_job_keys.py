@@ -30,6 +30,7 @@ async def test_sends_with_one_key_share_a_job(sdk: list[str], language: str, nod
             f"{a.id} true",  # another payload with the explicit key a, and if_waiting=keep
             f"{begun.id} true",  # the key r, with if_running=skip
             f"{b.id} {c.id} {b.id}",  # the batch b1, c1, b2
+            "[]",  # another tenant's cancel of the key c
             f"[{c.id}]",  # a cancel of the key c
             "error INVALID_FIELD " + ("job.key" if language == "python" else "key"),  # an empty key
         ]

@@ -92,6 +92,11 @@ async def test_a_create_is_repeated_on_a_node_of_the_other_release(mixed: MixedC
     assert responses[0] == responses[1]
 
 
+async def test_a_cancel_by_key_ignores_its_tenant_while_tenants_share_keys(client: Client) -> None:
+    job = await client.create("h", key="shared", tenant="a", delay=HOUR)
+    assert await client.cancel_by_key("h", "shared", tenant="b") == (job.id,)
+
+
 async def test_an_update_keeps_the_parts_that_it_does_not_name(client: Client) -> None:
     await check_partial_updates(client)
 

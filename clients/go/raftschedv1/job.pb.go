@@ -3831,7 +3831,9 @@ type CancelJobsByKeyRequest struct {
 	// See PauseJobRequest.request_id. A repeated request returns its first response, and spares newer jobs of the key.
 	RequestId *string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	// Cancels nothing, and returns the jobs that a new request would cancel now.
-	DryRun        bool `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// Spares the jobs of other tenants. When empty, the key's jobs are cancelled whatever their tenant.
+	Tenant        string `protobuf:"bytes,6,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3899,6 +3901,13 @@ func (x *CancelJobsByKeyRequest) GetDryRun() bool {
 		return x.DryRun
 	}
 	return false
+}
+
+func (x *CancelJobsByKeyRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
 }
 
 type CancelJobsByKeyResponse struct {
@@ -6137,14 +6146,15 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\v_request_id\"N\n" +
 	"\x11CancelJobResponse\x12#\n" +
 	"\x03job\x18\x01 \x01(\v2\x11.raftsched.v1.JobR\x03job\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"\xae\x01\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\xc6\x01\n" +
 	"\x16CancelJobsByKeyRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
 	"\ahandler\x18\x02 \x01(\tR\ahandler\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\tR\x03key\x12\"\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\tH\x00R\trequestId\x88\x01\x01\x12\x17\n" +
-	"\adry_run\x18\x05 \x01(\bR\x06dryRunB\r\n" +
+	"\adry_run\x18\x05 \x01(\bR\x06dryRun\x12\x16\n" +
+	"\x06tenant\x18\x06 \x01(\tR\x06tenantB\r\n" +
 	"\v_request_id\"H\n" +
 	"\x17CancelJobsByKeyResponse\x12\x17\n" +
 	"\ajob_ids\x18\x01 \x03(\x04R\x06jobIds\x12\x14\n" +

@@ -170,13 +170,16 @@ export class Client extends Channels {
     return (await this.call(JobService.method.cancelJob, request, options)).job as Job;
   }
 
-  /** Cancels the waiting and the running job of a job key, and returns their ids: none, one or two. */
+  /**
+   * Cancels the waiting and the running job of a job key, and returns their ids: none, one or two. With a `tenant`, the
+   * jobs of other tenants are spared.
+   */
   async cancelByKey(
     task: Task<unknown> | string,
     key: string,
-    { namespace, requestId, ...options }: NameOptions = {},
+    { namespace, tenant, requestId, ...options }: NameOptions & { tenant?: string } = {},
   ): Promise<bigint[]> {
-    const request = { ...named.ownerOf(task, namespace), key, requestId };
+    const request = { ...named.ownerOf(task, namespace), key, tenant, requestId };
     return (await this.call(JobService.method.cancelJobsByKey, request, options)).jobIds;
   }
 

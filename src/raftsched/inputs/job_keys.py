@@ -7,7 +7,7 @@ from raftsched.inputs import delays, validate
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.v1 import job_pb2
 
@@ -74,7 +74,7 @@ def batch_cost(create: command_pb2.CreateJobs, jobs: Sequence[job_pb2.Job]) -> i
     return max(len(jobs), count * limits.BATCH_MAX_JOBS // most)
 
 
-def cancel_command(request: job_pb2.CancelJobsByKeyRequest, request_id: str) -> command_pb2.Command:
+def cancel_command(request: job_pb2.CancelJobsByKeyRequest, request_id: str, level: int) -> command_pb2.Command:
     """Validates the request, and returns its command. Raises InvalidField."""
     cancel = command_pb2.CancelJobsByKey(
         namespace=request.namespace or DEFAULT_NAMESPACE,
@@ -88,4 +88,8 @@ def cancel_command(request: job_pb2.CancelJobsByKeyRequest, request_id: str) -> 
         raise InvalidField(f"empty; 1–{limits.JOB_KEY_MAX_LENGTH} characters are allowed", field="key")
     validate.check_text(cancel.key, limits.JOB_KEY_MAX_LENGTH, "key")
     validate.check_request_id(cancel.request_id)
+    validate.check_text(request.tenant, limits.TENANT_MAX_LENGTH, "tenant")
+    # Below that level, tenants share the jobs of a key.
+    if level >= levels.KEYS_OF_TENANTS:
+        cancel.tenant = request.tenant
     return command_pb2.Command(cancel_jobs_by_key=cancel)

@@ -710,18 +710,20 @@ class CancelJobResponse(_message.Message):
     def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class CancelJobsByKeyRequest(_message.Message):
-    __slots__ = ("namespace", "handler", "key", "request_id", "dry_run")
+    __slots__ = ("namespace", "handler", "key", "request_id", "dry_run", "tenant")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     HANDLER_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    TENANT_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     handler: str
     key: str
     request_id: str
     dry_run: bool
-    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., key: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: bool = ...) -> None: ...
+    tenant: str
+    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., key: _Optional[str] = ..., request_id: _Optional[str] = ..., dry_run: bool = ..., tenant: _Optional[str] = ...) -> None: ...
 
 class CancelJobsByKeyResponse(_message.Message):
     __slots__ = ("job_ids", "index")

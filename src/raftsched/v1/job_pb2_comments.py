@@ -212,6 +212,7 @@ COMMENTS = {
     'raftsched.v1.CancelJobsByKeyRequest.namespace': '"default" when empty.',
     'raftsched.v1.CancelJobsByKeyRequest.request_id': 'See PauseJobRequest.request_id. A repeated request returns its first response, and spares newer jobs of the key.',
     'raftsched.v1.CancelJobsByKeyRequest.dry_run': 'Cancels nothing, and returns the jobs that a new request would cancel now.',
+    'raftsched.v1.CancelJobsByKeyRequest.tenant': "Spares the jobs of other tenants. When empty, the key's jobs are cancelled whatever their tenant.",
     'raftsched.v1.CancelJobsByKeyResponse.job_ids': 'The jobs that were cancelled: none, one or two.',
     'raftsched.v1.UpdateJobRequest.job': "The job's id and its new values. Fields that the mask does not name are ignored.",
     'raftsched.v1.UpdateJobRequest.update_mask': 'Fields of Job by name, such as "payload" or "cron". A path may also name a part of cron, interval, retry or retention, such as "cron.expression"; the other parts then keep their values. "cron.start" and "cron.end" apply to an interval too. A named field that `job` leaves unset returns to its default, except for a schedule.',

@@ -562,6 +562,7 @@ func keys(ctx context.Context, client *raftsched.Client, namespace string) {
 	send("running", raftsched.IfRunning(pb.IfRunning_IF_RUNNING_SKIP))
 	ids := must(client.CreateMany(ctx, hold.Spec("b1"), hold.Spec("c1"), hold.Spec("b2")))
 	fmt.Println(ids[0], ids[1], ids[2])
+	fmt.Println(must(hold.CancelByKey(ctx, client, "c", raftsched.Tenant("other"))))
 	fmt.Println(must(hold.CancelByKey(ctx, client, "c")))
 	send("empty", raftsched.JobKey(""))
 }

@@ -504,6 +504,7 @@ def keys(namespace: str) -> None:
         send("other", key="a", if_waiting="keep")
         send("running", if_running="skip")
         say(*client.create_many([hold("b1"), hold("c1"), hold("b2")]))
+        say(list(client.cancel_by_key("hold", "c", tenant="other")))
         say(list(client.cancel_by_key("hold", "c")))
         send("empty", key="")
 

@@ -343,6 +343,7 @@ async function keys(client: Client, namespace: string): Promise<void> {
   await send("other", { key: "a", ifWaiting: IfWaiting.KEEP });
   await send("running", { ifRunning: IfRunning.SKIP });
   say(...(await client.sendMany(hold, ["b1", "c1", "b2"])).map(({ id }) => id));
+  say(`[${await client.cancelByKey(hold, "c", { tenant: "other" })}]`);
   say(`[${await client.cancelByKey(hold, "c")}]`);
   await send("empty", { key: "" });
 }

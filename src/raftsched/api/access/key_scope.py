@@ -38,6 +38,8 @@ async def allowed_queues(gate: CoreGate, context: RpcContext, uses: Iterable[_Ke
 def jobs_to_cancel(view: View, cancel: command_pb2.CancelJobsByKey) -> list[int]:
     """Returns the jobs that the command would cancel now. Raises PermissionDenied, as the command would."""
     found = key_holders.cancellable_jobs(view, cancel.namespace, cancel.handler, cancel.key)
+    if cancel.tenant:
+        found = [job for job in found if (record := get_job(view, job)) and record.profile.tenant == cancel.tenant]
     for job in found if cancel.queues else ():
         if (record := get_job(view, job)) and record.profile.queue not in cancel.queues:
             raise PermissionDenied("The key has a job in a queue that the caller may not use.", field="key")

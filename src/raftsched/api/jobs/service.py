@@ -225,7 +225,8 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
     async def CancelJobsByKey(
         self, request: job_pb2.CancelJobsByKeyRequest, context: RpcContext
     ) -> job_pb2.CancelJobsByKeyResponse:
-        command = cancel_command(request, key_of(request))
+        await self._gate.wait_for_level(context)
+        command = cancel_command(request, key_of(request), self._gate.level)
         command.cancel_jobs_by_key.queues.extend(await allowed_queues(self._gate, context, [request]))
         if request.dry_run:
             read = job_pb2.ReadOptions(linearizable=True)

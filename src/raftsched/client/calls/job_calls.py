@@ -8,6 +8,7 @@ from raftsched.client.calls.part import Change, ClientPart
 from raftsched.client.messages import convert
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import build, set_time, within
+from raftsched.client.messages.key_cancels import send_cancel_by_key
 from raftsched.client.messages.names import change_job, key_fields
 from raftsched.client.messages.payloads import encode_payload
 from raftsched.client.messages.updates import job_changes, send_update
@@ -49,22 +50,22 @@ class JobCalls(ClientPart):
         return convert.job_value(response.job)
 
     async def cancel_by_key(
-        self, handler: str, key: str, *, namespace: str = "", request_id: str | None = None
+        self, handler: str, key: str, *, namespace: str = "", tenant: str = "", request_id: str | None = None
     ) -> tuple[int, ...]:
         """Cancels the waiting and the running job of a job key, and returns their ids: none, one or two.
 
         A running handler is asked to stop, and the call does not wait for that. A repeat with the same `request_id`
-        returns the same ids, and spares newer jobs of the key.
+        returns the same ids, and spares newer jobs of the key. With a `tenant`, the jobs of other tenants are spared.
         """
         request = build(
             job_pb2.CancelJobsByKeyRequest,
             namespace=namespace or self.namespace,
             handler=handler,
             key=key,
+            tenant=tenant,
             request_id=self._request_id(request_id),
         )
-        response = await self._mutate(lambda stubs: stubs.jobs.CancelJobsByKey, request)
-        return tuple(response.job_ids)
+        return await send_cancel_by_key(partial(self._mutate, lambda stubs: stubs.jobs.CancelJobsByKey), request)
 
     async def pause(self, job_id: int | str, note: str = "", *, request_id: str | None = None) -> Job:
         """Stops the job from firing until it is resumed. Executions in progress continue.

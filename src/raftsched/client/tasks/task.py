@@ -177,6 +177,8 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
     def cancel(self, *, key: str) -> tuple[int, ...]:
         """Cancels this task's waiting and running job with the job key, like `Client.cancel_by_key`.
 
+        After `using(tenant=...)`, it spares the jobs of other tenants.
+
         In a Django transaction, the cancel waits for the commit like a send, and returns the jobs that the key has now.
         Otherwise it acts at once, so it does not reach a send that waits in an outbox.
         """
@@ -188,6 +190,9 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
 
     def _cancel(self, key: str) -> OutgoingCancel:
         fields = {"namespace": self._origin.namespace, "handler": self.name, "request_id": self._request_id}
+        # The task's own tenant is only a default, which the job's send may have overridden.
+        if "tenant" in self._own_settings:
+            fields["tenant"] = self._settings["tenant"]
         return OutgoingCancel(self._origin, CancelByKey(build(job_pb2.CancelJobsByKeyRequest, key=key, **fields)))
 
     def signal(self, job: int | str, name: str, value: Any = None) -> bool:

@@ -510,18 +510,20 @@ class KeyPolicy(_message.Message):
     def __init__(self, if_waiting: _Optional[int] = ..., if_running: _Optional[int] = ..., max_delay_ms: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class CancelJobsByKey(_message.Message):
-    __slots__ = ("namespace", "handler", "key", "queues", "request_id")
+    __slots__ = ("namespace", "handler", "key", "queues", "request_id", "tenant")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     HANDLER_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     QUEUES_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    TENANT_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     handler: str
     key: str
     queues: _containers.RepeatedScalarFieldContainer[str]
     request_id: str
-    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., key: _Optional[str] = ..., queues: _Optional[_Iterable[str]] = ..., request_id: _Optional[str] = ...) -> None: ...
+    tenant: str
+    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., key: _Optional[str] = ..., queues: _Optional[_Iterable[str]] = ..., request_id: _Optional[str] = ..., tenant: _Optional[str] = ...) -> None: ...
 
 class PackedJobs(_message.Message):
     __slots__ = ("profiles", "schedules", "due_ms", "names", "payloads", "labels")

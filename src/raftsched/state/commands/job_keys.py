@@ -5,6 +5,7 @@ from dataclasses import replace
 from itertools import chain
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
 from raftsched.state.commands.pause import resume_job
@@ -18,7 +19,14 @@ from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.executions.revoke import end_all_as_revoked, leave_waiting, revoke_all
 from raftsched.state.rules.firing import fire_singly
 from raftsched.state.rules.job_keys import places, replacing
-from raftsched.state.rules.job_keys.decision import Decision, Occupant, Send, families_to_cancel, occupants_of
+from raftsched.state.rules.job_keys.decision import (
+    Decision,
+    Occupant,
+    Send,
+    families_to_cancel,
+    occupants_of,
+    tenant_of,
+)
 from raftsched.state.rules.occurrences import start_deadline
 from raftsched.state.rules.occurrences.spawn import spawn
 from raftsched.state.rules.requests import idempotency_keys
@@ -129,6 +137,11 @@ def apply_cancel_jobs_by_key(context: ApplyContext, command: command_pb2.CancelJ
     for one in occupants:
         one.require_queues(frozenset(command.queues))
     holding = families_to_cancel(context, digest, occupants, frozenset(command.queues))
+    if command.tenant and context.level >= levels.KEYS_OF_TENANTS:
+        jobs = sorted({keys.pack_id(job) for job in (*(one.job for one in occupants), *(one.job for one in holding))})
+        found, tenant = job_table.get_many(context.writer, jobs), command.tenant.encode()
+        own = {keys.unpack_id(packed_job) for packed_job, job_row in found if tenant_of(context, job_row) == tenant}
+        occupants, holding = [one for one in occupants if one.job in own], [one for one in holding if one.job in own]
     for family in holding:
         cancel_family(context, family)
     cancel_now(context, [keys.pack_id(one.job) for one in occupants], worker_pb2.CANCEL_REASON_REQUESTED)

@@ -10,6 +10,7 @@ from raftsched.api.children.commands import ParentSettings, page_of
 from raftsched.client import AccessMode, Client, IdempotencyConflict, JobSpec, PermissionDenied, RaftschedError, Role
 from raftsched.client.errors import JobKeyTaken
 from raftsched.client.messages import batches
+from raftsched.client.tasks.cancels import CancelByKey
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.rules.job_keys import decision
@@ -56,6 +57,17 @@ async def test_only_the_sends_that_meet_another_tenants_job_are_refused(api: Api
             await sdk.create("h", key="k", tenant="b", if_running=if_running)
     api.core.fail(leased)
     assert await bulk(api, job("k", tenant="b")) == [(3, False)]
+
+
+async def test_a_cancel_that_names_a_tenant_spares_the_others(api: Api, sdk: Client) -> None:
+    await sdk.create("h", key="k", tenant="a")
+    api.core.fire()
+    api.core.lease(api.core.open_session())
+    await sdk.create("h", key="k", tenant="a")
+    for tenant, ids in (("b", ()), ("a", (1, 2))):
+        request = job_pb2.CancelJobsByKeyRequest(handler="h", key="k", tenant=tenant, dry_run=True)
+        assert await CancelByKey(request).rehearse(sdk) == ids
+        assert await sdk.cancel_by_key("h", "k", tenant=tenant) == ids
 
 
 async def test_a_replay_does_not_cancel_another_tenants_replay(api: Api, sdk: Client) -> None:

@@ -48,6 +48,14 @@ def test_a_client_merges_and_cancels_by_key(app: Worker) -> None:
     assert [app.client.cancel_by_key("plain", "k") for _ in range(2)] == [(first.id,), ()]
 
 
+def test_a_cancel_takes_only_the_tenant_that_using_names(app: Worker) -> None:
+    refresh = keyed_task(app, tenant="usual").using(delay=3_600)
+    for cancelling in (refresh.using(tenant="a"), refresh):
+        sent = refresh.using(tenant="a").send(1)
+        assert refresh.using(tenant="b").cancel(key="post-1") == ()
+        assert cancelling.cancel(key="post-1") == (sent.job_id,)
+
+
 @pytest.mark.parametrize("way", ["singly", "batches", "deferred"])
 def test_the_last_arguments_win_and_a_repeat_changes_nothing(
     app: Worker, refresh: Task[..., int], way: str, monkeypatch: pytest.MonkeyPatch

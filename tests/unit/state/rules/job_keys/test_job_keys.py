@@ -26,7 +26,17 @@ from raftsched.v1.job_pb2 import (
     IF_WAITING_REPLACE,
 )
 from tests.unit.state.support import remains
-from tests.unit.state.support.job_keys import begin, by_key, dead_letter, drain, record, send, send_command, take
+from tests.unit.state.support.job_keys import (
+    begin,
+    by_key,
+    dead_letter,
+    dead_parent,
+    drain,
+    record,
+    send,
+    send_command,
+    take,
+)
 from tests.unit.state.support.machines import (
     CANCELLED,
     PENDING,
@@ -178,6 +188,13 @@ def test_a_cancel_by_key_reaches_both_jobs_and_its_repeat_spares_newer_ones(node
     assert node.do(by_key(request_id="early")) == JobsCancelled([], existed=True)
     node.fail(first.token, first.executions)
     assert drain(node) == [b"new"]
+
+
+def test_a_tenants_cancel_spares_the_children_of_another_tenants_dead_letter(node: Node) -> None:
+    parent = dead_parent(node)
+    own = send(node, tenant="b")
+    assert node.do(by_key(tenant="b")) == JobsCancelled([own])
+    assert node.do(by_key()) == JobsCancelled([parent.job])
 
 
 # --- retries and replays ---
