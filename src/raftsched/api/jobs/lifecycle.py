@@ -21,7 +21,7 @@ from raftsched.inputs.validate import check_content_type, check_payload, check_r
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import content_types, limits
 from raftsched.model.errors import EtagMismatch, InvalidField, JobNotFound, RaftschedError
-from raftsched.state.queries.jobs import AnyJob, get_job, get_listed_job, get_whole_job
+from raftsched.state.queries.jobs import AnyJob, JobRecord, get_job, get_listed_job, get_whole_job
 from raftsched.state.results import Triggered
 from raftsched.state.rules.requests.request_ids import was_applied
 from raftsched.store import keys
@@ -76,7 +76,7 @@ class JobLifecycle:
                     check_identity_kept(view, stored, request)
             if is_repeated:
                 return job_pb2.UpdateJobResponse(job=listed_job(record), index=self._gate.response_index)
-            update = await self._update(stored, request, record.row.scheduled_for_ms)
+            update = await self._update(record, stored, request)
             if update is None and request_once is None:
                 # The job already matches the request. This also covers a retry without a request id.
                 return job_pb2.UpdateJobResponse(job=listed_job(record), index=self._gate.response_index)
@@ -99,11 +99,11 @@ class JobLifecycle:
         raise EtagMismatch("other callers keep changing the job; try again", job_id=str(request.job.id))
 
     async def _update(
-        self, stored: job_pb2.Job, request: job_pb2.UpdateJobRequest, tick_ms: int
+        self, record: JobRecord, stored: job_pb2.Job, request: job_pb2.UpdateJobRequest
     ) -> command_pb2.UpdateJob | None:
         """Builds the command for an update, or returns None if nothing changes.
 
-        `tick_ms` is the stored job's next tick. Runs on a thread if the schedule has calendars or exclusions, which can
+        `stored` is the message of `record`. Runs on a thread if the schedule has calendars or exclusions, which can
         make computing ticks slow.
         """
         jobs = (stored, request.job)
@@ -117,9 +117,10 @@ class JobLifecycle:
                     request,
                     self._wall_ms(),
                     find,
-                    tick_ms=tick_ms,
+                    tick_ms=record.row.scheduled_for_ms,
                     level=self._gate.level,
                     is_named_schedule=is_named,
+                    has_default_attempts=record.profile.has_default_attempts,
                 )
 
         return await asyncio.to_thread(make) if has_exclusions(jobs) else make()

@@ -15,6 +15,7 @@ from raftsched.api.schedules.jitter import AROUND, check_new_window
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.common.descriptors import is_list
 from raftsched.inputs import default_retry
+from raftsched.inputs.canonical import canonical_bytes
 from raftsched.inputs.delays import with_times
 from raftsched.inputs.job_keys import POLICY_FIELDS
 from raftsched.inputs.occurrence_settings import overlap_policy
@@ -72,16 +73,19 @@ def update_command(
     tick_ms: int = 0,
     level: int = levels.HIGHEST,
     is_named_schedule: bool = False,
+    has_default_attempts: bool = False,
 ) -> command_pb2.UpdateJob | None:
     """Returns the command that applies the update to `stored`, or None if nothing would change.
 
     `tick_ms` is the stored job's next tick. It is passed separately because a paused job's message has no
-    `next_run_time`. The cluster's `level` and `is_named_schedule` select the default retry policy. Raises InvalidField,
-    with a field path that starts with "job." or "update_mask".
+    `next_run_time`. The cluster's `level` and `is_named_schedule` select the default retry policy.
+    `has_default_attempts` is that of the stored profile. Raises InvalidField, with a field path that starts with "job."
+    or "update_mask".
     """
     with within("job"):
         timed = job_pb2.UpdateJobRequest(job=with_times(request.job, now_ms), update_mask=request.update_mask)
     resets_attempts = "retry.max_attempts" in request.update_mask.paths and not request.job.retry.max_attempts
+    keeps_attempts = {"retry", "retry.max_attempts"}.isdisjoint(request.update_mask.paths)
     request = with_whole_fields(stored, timed, tick_ms, now_ms)
     names = _checked_names(request)
     if "payload" in names and request.job.omitted_payload_bytes and not request.job.payload:
@@ -144,6 +148,11 @@ def update_command(
         is_frequent=is_frequent,
     )
     settings = command.create_jobs
+    if (keeps_attempts and has_default_attempts) or (resets_attempts and level >= levels.LONG_RETRIES):
+        # `wanted` spells out attempts that nobody has named, so they must not replace the limit of the worker's task.
+        profile = command_pb2.Profile.FromString(settings.profiles[0])
+        profile.has_default_attempts = True
+        settings.profiles[0] = canonical_bytes(profile)
     for unused in ("key", "key_namespace", "fingerprint", "job_keys"):
         settings.ClearField(unused)
     if not changes_schedule:

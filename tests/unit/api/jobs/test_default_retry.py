@@ -134,6 +134,28 @@ async def test_an_update_adds_no_attempts_unasked(
     assert (await sdk.update(job.id, **changes)).retry == expected
 
 
+@pytest.mark.parametrize(
+    ("settings", "changes", "is_unnamed"),
+    [
+        ({"cron": "*/30 * * * *"}, {"cron": "@daily"}, True),
+        ({"start_deadline": 60}, {"start_deadline": None}, True),
+        ({}, {"retry": {"initial_backoff": 5}}, True),
+        ({"retry": RetryPolicy(initial_backoff=5)}, {"priority": 1}, True),
+        ({"retry": RetryPolicy(5, initial_backoff=5)}, {"retry": {"max_attempts": None}}, True),
+        ({}, {"retry": {"max_attempts": 4}}, False),
+        ({}, {"retry": SHORT}, False),
+        ({"retry": SHORT}, {"retry": {"initial_backoff": 5}}, False),
+    ],
+    ids=str,
+)
+async def test_only_an_update_that_names_attempts_replaces_those_of_the_task(
+    api: Api, sdk: Client, settings: dict[str, Any], changes: dict[str, Any], is_unnamed: bool
+) -> None:
+    job = await sdk.create("h", **{"cron": "@daily", **settings})
+    await sdk.update(job.id, **changes)
+    assert (await unnamed(api, sdk, job.id)).max_attempts == is_unnamed
+
+
 async def test_a_stored_job_keeps_its_policy_until_it_is_saved_again(old: tuple[Api, Client]) -> None:
     (api, client), spec = old, JobSpec("h", name="nightly", cron="@daily")
     await client.apply([spec])
