@@ -49,17 +49,21 @@ async def repeat_with_other_defaults(
         raise conflict
     # The quick policy follows from the usual one, but not the other way round.
     telling = min(positions, key=lambda at: sources[at] == "quick")
-    tried = [request]
+    tried = [request, spelled_out]
     async with aclosing(_candidates(lambda: read(telling))) as candidates:
         async for default in candidates:
-            # The previous release chooses a policy without regard to `at_most_once`.
-            for heeds_at_most_once in (True, False):
+            for is_previous_release in (False, True):
                 again = copy.deepcopy(request)
                 jobs = jobs_of(again)
                 for at in positions:
                     jobs[at].ClearField("retry")
-                    if retry := default.policy(sources[at], at_most_once=heeds_at_most_once and jobs[at].at_most_once):
+                    # The previous release has no single attempt for a job that starts at most once.
+                    at_most_once = jobs[at].at_most_once and not is_previous_release
+                    if retry := default.policy(sources[at], at_most_once=at_most_once):
                         convert.set_retry(jobs[at].retry, retry)
+                if is_previous_release:
+                    for job in jobs:
+                        _spell_out(job)
                 if again not in tried:
                     tried.append(again)
                     with suppress(IdempotencyConflict):

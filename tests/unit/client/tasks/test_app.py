@@ -23,6 +23,7 @@ from raftsched import (
     Worker,
     current_context,
 )
+from raftsched.client.messages import convert
 from raftsched.client.messages.task_payloads import attached_rules
 from raftsched.outbox.sqlalchemy import Outbox
 from raftsched.testing import LocalCluster
@@ -145,6 +146,13 @@ def test_a_repeat_is_accepted_if_the_previous_release_gave_the_job_more_than_one
     as_previous = replace(task.prepare().spec, retry=RetryPolicy(3, non_retryable_errors=errors))
     first = cluster.client.create_spec(as_previous, request_id="once")
     assert task.using(request_id="once").send().job_id == first.id
+
+    nightly = task.using(key=None, request_id="save").recurring("ada", cron="@daily")
+    save = nightly.prepare()
+    convert.set_retry(save.change.save.retry, RetryPolicy(3))
+    save.submit()
+    nightly.schedule()
+    assert [one.job.retry.max_attempts for one in task.schedules()] == [3]
 
 
 def test_an_applications_policy_replaces_the_default_and_restricts_quick_attempts() -> None:
