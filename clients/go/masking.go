@@ -19,15 +19,17 @@ const (
 	// A shorter beginning of a secret reveals too little to be masked.
 	revealingBytes = 8
 
-	urlUser = `://[^\s"/:\[]*`
-	// A password may have an unescaped "@" or "/", which is often why an error quotes it. Digits before a "/" are a port.
-	urlPassword = `(?:[0-9]*[^\s"@/0-9][^\s"@/]*/[^\s"@:]*(?:@[^\s"/]*)?|[^\s"/]+)`
+	urlUser = `://[^\s"/:\[?]*`
+	// A password may have an unescaped "@" or "/", which is often why an error quotes it. Digits before "/", "?" or ";"
+	// are a port.
+	urlPassword = `(?:(?:[0-9]+[^\s"@/0-9?;]|[^\s"@/0-9])[^\s"@/]*/[^\s"@:]*(?:@[^\s"/]*)?` +
+		`|(?:[0-9]+[^\s"/0-9?;]|[^\s"/0-9])[^\s"/]*|[0-9]+)`
 )
 
 var (
 	// The secrets that are recognized by their form: access tokens, signing keys of webhooks, private keys, and
-	// the passwords of URLs.
-	secretForms = []secretForm{
+	// the passwords of URLs and connection strings.
+	secretForms = slices.Concat([]secretForm{
 		newSecretForm("rst_", `[0-9a-f]{32,}`, `[0-9a-f]*`),
 		newSecretForm("whsec_", `[A-Za-z0-9+/]{32,}=*`, `[A-Za-z0-9+/]*=*`),
 		newSecretForm("-----BEGIN ",
@@ -36,9 +38,10 @@ var (
 		{"://", regexp.MustCompile("(" + urlUser + ":)" + urlPassword + "(@)"), regexp.MustCompile(urlUser + "(?::" + urlPassword + "?)?$")},
 		// JSON may have the third spelling.
 		queryPassword("?password="), queryPassword("&password="), queryPassword(`\u0026password=`),
-	}
-	// publicStart matches the part of an unfinished URL that is no secret.
-	publicStart = regexp.MustCompile(`^(?:://[^:]*:?|[?&]password=)`)
+		queryPassword("?Password="), queryPassword("&Password="), queryPassword(`\u0026Password=`),
+	}, fieldPasswords())
+	// publicStart matches the part of an unfinished URL or connection string that is no secret.
+	publicStart = regexp.MustCompile(`^(?:://[^:]*:?|[?&; ]*[Pp][A-Za-z]*=?)`)
 	// A token that is short, a word or a number may occur in a text by chance. It is masked only after "Bearer ".
 	ordinaryText = regexp.MustCompile(`^(?:.{0,7}|[A-Za-z][a-z]{0,14}|[A-Z]{0,15}|[0-9]{0,15})$`)
 )
@@ -57,6 +60,20 @@ func newSecretForm(start, rest, unfinishedRest string) secretForm {
 func queryPassword(start string) secretForm {
 	label := regexp.QuoteMeta(start)
 	return secretForm{start, regexp.MustCompile("(" + label + `)[^\s"'&]+`), regexp.MustCompile(label + `[^\s"'&]*$`)}
+}
+
+// fieldPasswords returns the forms for the connection strings of JDBC, ODBC and .NET, which separate their fields by ";",
+// and may have a value in braces.
+func fieldPasswords() (forms []secretForm) {
+	for _, name := range []string{"password=", "Password=", "PASSWORD=", "pwd=", "Pwd=", "PWD="} {
+		for _, start := range []string{";" + name, "; " + name} {
+			whole := regexp.MustCompile("(" + start + `)(?:\{[^\s"}]*\}|[^\s"';])[^\s"';]*`)
+			forms = append(forms, secretForm{start, whole, regexp.MustCompile(start + `(?:\{[^\s"}]*)?[^\s"';]*$`)})
+		}
+	}
+	// A first field needs the ";" after it, which tells it from source code.
+	whole, unfinished := regexp.MustCompile(`(Password=)[^\s"';]+(;)`), regexp.MustCompile(`Password=[^\s"';]*$`)
+	return append(forms, secretForm{"Password=", whole, unfinished})
 }
 
 // A spelling is one way to write a token, with the text that replaces it.

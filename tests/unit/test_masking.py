@@ -184,3 +184,15 @@ def test_the_password_of_any_url_is_masked_in_errors_and_progress(password: str)
     text = "Command '['pg_dump', 'postgres://shop:{0}@db/shop']' failed; see https://db:8443/@ops?password={0}"
     assert failure_reports.truncate(text.format(password)) == text.format("***")
     assert progress_report(0, None, text.format(password)).message == text.format("***")
+
+
+@pytest.mark.parametrize("name", ["password", "Password", "PASSWORD", "Pwd", "PWD"])
+@pytest.mark.parametrize("password", ["x", "a&b@c", "{a;b}"])
+def test_the_password_of_a_connection_string_is_masked(name: str, password: str) -> None:
+    text = "jdbc:sqlserver://db:1433;user=ann@example.org;{}={};encrypt=true"
+    assert failure_reports.truncate(text.format(name, password)) == text.format(name, "***")
+
+
+@pytest.mark.parametrize("text", ["http://h:8080?email=a@b", "http://h?to=mailto:a@b", "connect(password=password)"])
+def test_text_without_a_password_stays_as_it_is(text: str) -> None:
+    assert masking.mask(text) == text

@@ -1,15 +1,17 @@
 /**
  * Masks secrets in errors, output and log lines: the process's own access tokens, and whatever has the form of an
- * access token, a webhook secret, a private key or a URL's password. Text is masked before it is truncated, because a
- * part of a secret would not match.
+ * access token, a webhook secret, a private key, or the password of a URL or a connection string. Text is masked before
+ * it is truncated, because a part of a secret would not match.
  */
 
 const MASK = "***";
-const URL_USER = /:\/\/[^\s"/:[]*/.source;
+const URL_USER = /:\/\/[^\s"/:[?]*/.source;
+/** Digits before parameters are a port, as in "http://h:8080?email=a@b". */
+const NO_PORT = "(?![0-9]+[?;])";
 /** A password may have an unescaped "@" or "/", which is often why an error quotes it. Digits before "/" are a port. */
 const URL_PASSWORD = /(?:[0-9]*[^\s"@/0-9][^\s"@/]*\/[^\s"@:]*(?:@[^\s"/]*)?|[^\s"/]+)/.source;
-/** The part of an unfinished URL that is no secret. */
-const PUBLIC_START = /^(?::\/\/[^:]*:?|[?&]password=)/;
+/** The part of an unfinished URL or connection string that is no secret. */
+const PUBLIC_START = /^(?::\/\/[^:]*:?|[?&; ]*[Pp][A-Za-z]*=?)/;
 /**
  * The secrets that are recognized by their form. `unfinished` matches one that the end of the text may have cut.
  * `replacement` is for a form of which a part stays.
@@ -25,16 +27,32 @@ const FORMS: { start: string; whole: RegExp; unfinished: RegExp; replacement?: s
   },
   {
     start: "://",
-    whole: new RegExp(`(${URL_USER}:)${URL_PASSWORD}@`, "g"),
-    unfinished: new RegExp(`${URL_USER}(?::${URL_PASSWORD}?)?$`),
+    whole: new RegExp(`(${URL_USER}:)${NO_PORT}${URL_PASSWORD}@`, "g"),
+    unfinished: new RegExp(`${URL_USER}(?::${NO_PORT}${URL_PASSWORD}?)?$`),
     replacement: `$1${MASK}@`,
   },
-  ...["?", "&"].map((separator) => ({
-    start: `${separator}password=`,
-    whole: new RegExp(`([${separator}]password=)[^\\s"'&]+`, "g"),
-    unfinished: new RegExp(`[${separator}]password=[^\\s"'&]*$`),
+  ...["?password=", "&password=", "?Password=", "&Password="].map((start) => ({
+    start,
+    whole: new RegExp(`(\\${start})[^\\s"'&]+`, "g"),
+    unfinished: new RegExp(`\\${start}[^\\s"'&]*$`),
     replacement: `$1${MASK}`,
   })),
+  // A connection string of JDBC, ODBC or .NET separates its fields by ";", and may have a value in braces.
+  ...["password=", "Password=", "PASSWORD=", "pwd=", "Pwd=", "PWD="]
+    .flatMap((name) => [`;${name}`, `; ${name}`])
+    .map((start) => ({
+      start,
+      whole: new RegExp(`(${start})(?:\\{[^\\s"}]{0,256}\\}|[^\\s"';])[^\\s"';]*`, "g"),
+      unfinished: new RegExp(`${start}(?:\\{[^\\s"}]*|(?:\\{[^\\s"}]*\\})?[^\\s"';]*)$`),
+      replacement: `$1${MASK}`,
+    })),
+  // A first field needs the ";" after it, which tells it from source code.
+  {
+    start: "Password=",
+    whole: /Password=[^\s"';]{1,256};/g,
+    unfinished: /Password=[^\s"';]{0,256}$/,
+    replacement: `Password=${MASK};`,
+  },
 ];
 /** Output is held back for at most this long a secret. A private key of 16,384 bits fits. */
 const LONGEST_SECRET = 16 << 10;
@@ -67,7 +85,10 @@ export function registerToken(token: string): void {
 export function mask(text: string): string {
   let masked = text;
   for (const [spelling, replacement] of spellings) masked = masked.replaceAll(spelling, replacement);
-  return FORMS.reduce((rest, { whole, replacement }) => rest.replace(whole, replacement ?? MASK), masked);
+  for (const { start, whole, replacement } of FORMS) {
+    if (masked.includes(start)) masked = masked.replace(whole, replacement ?? MASK);
+  }
+  return masked;
 }
 
 /**

@@ -1,8 +1,8 @@
 """Masks secrets in the text that leaves a process: log lines, errors, and the captured output of handlers.
 
 Code that reads a secret from a setting registers it here, and code that lets text out calls `mask`, before it truncates
-the text. Access tokens, webhook secrets, private keys and the passwords of URLs are also recognized by their form,
-without being registered.
+the text. Access tokens, webhook secrets, private keys and the passwords of URLs and connection strings are also
+recognized by their form, without being registered.
 
 A secret that could be ordinary text, such as "abc" or "password", is masked only directly after its label, as in
 "key=abc". Masking it everywhere would garble the text, and the gaps would reveal the secret.
@@ -42,19 +42,29 @@ _IN_HTML = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;",
 _WORD = re.compile(r"[A-Za-z0-9]+")
 _BASE64 = re.compile(r"([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?")
 _PUBLIC_HEADER = re.compile(r"accept(-.*)?|content-.*|host|user-agent", re.IGNORECASE)
-_URL_USER = r"""://[^\s"/:\[]*+:"""
+# Digits before parameters are a port, as in "http://h:8080?email=a@b".
+NO_PORT = r"(?![0-9]++[?;])"
+_URL_USER = rf"""://[^\s"/:\[?]*+:{NO_PORT}"""
 # A password may have an unescaped "@" or "/", which is often why an error quotes it. Digits before a "/" are a port.
 _URL_PASSWORD = r"""[0-9]*+[^\s"@/][^\s"@/]*+/[^\s"@:]*+(?:@[^\s"/]*)?|[^\s"/]+"""
 # Its only group is the password.
 URL_LOGIN = f"{_URL_USER}({_URL_PASSWORD})@"
-_QUERY_PASSWORD = r"""[?&]password=([^\s"'&]+)"""
+_QUERY_PASSWORD = r"""[?&][Pp]assword=([^\s"'&]+)"""
+# A connection string of JDBC, ODBC or .NET separates its fields by ";", and may have a value in braces.
+_FIELD_NAMES = ("password=", "Password=", "PASSWORD=", "pwd=", "Pwd=", "PWD=")
+_FIELD_PASSWORD = r"""((?:\{[^\s"}]{0,256}\}|[^\s"';])[^\s"';]*)"""
+_UNFINISHED_FIELD_PASSWORD = r"""(\{[^\s"}]*+|(?:\{[^\s"}]*+\})?[^\s"';]*+)\Z"""
+# A first field needs the ";" after it, which tells it from source code such as "connect(Password=word)".
+_FIRST_PASSWORD = r"""Password=([^\s"';]{1,256})"""
 # The secrets that are recognized by their form. Each pattern comes with a literal part, which is much faster to search
 # for. Its first group is the secret.
 _FORMS = (
     (TOKEN_PREFIX, re.compile(rf"({TOKEN_PREFIX}[0-9a-f]{{32,}})")),
     ("whsec_", re.compile(r"(whsec_[A-Za-z0-9+/]{32,}=*)")),
     ("://", re.compile(URL_LOGIN)),
-    ("password=", re.compile(_QUERY_PASSWORD)),
+    ("assword=", re.compile(_QUERY_PASSWORD)),
+    *((name, re.compile(f"; ?{name}{_FIELD_PASSWORD}")) for name in _FIELD_NAMES),
+    ("Password=", re.compile(f"{_FIRST_PASSWORD};")),
     (
         "PRIVATE KEY-----",
         re.compile(
@@ -69,7 +79,9 @@ _UNFINISHED_FORMS = (
     (TOKEN_PREFIX, re.compile(rf"({TOKEN_PREFIX}[0-9a-f]*)\Z")),
     ("whsec_", re.compile(r"(whsec_[A-Za-z0-9+/]*=*)\Z")),
     ("://", re.compile(rf"{_URL_USER}({_URL_PASSWORD})\Z")),
-    ("password=", re.compile(rf"{_QUERY_PASSWORD}\Z")),
+    ("assword=", re.compile(rf"{_QUERY_PASSWORD}\Z")),
+    *((name, re.compile(f"; ?{name}{_UNFINISHED_FIELD_PASSWORD}")) for name in _FIELD_NAMES),
+    ("Password=", re.compile(rf"{_FIRST_PASSWORD}\Z")),
     (
         "PRIVATE KEY-----",
         re.compile(r"(-----BEGIN [A-Z ]*PRIVATE KEY-----[\w\s+/=\\]*(?:-{1,5}(?:E[A-Z ]*-{0,4})?)?)\Z"),

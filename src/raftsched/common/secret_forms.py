@@ -6,7 +6,7 @@ people's secrets. A process's own secrets are known exactly, and `masking.py` ma
 
 import re
 
-from raftsched.common.masking import URL_LOGIN
+from raftsched.common.masking import NO_PORT, URL_LOGIN
 
 _SECRET_NAME = re.compile(
     r"passw(?:or)?d|passphrase|(?<!by)(?<!com)pass(?![a-z])|pwd?$|(?<![a-z])(?:pwd?|auth)(?![a-z])|auth$"
@@ -31,7 +31,7 @@ _LOGIN_OPTION = r"(?:-[A-Za-z]{0,9}u|--user)[ =]*+[^\s:]{1,200}+:"
 FORMS = tuple(
     (place, re.compile(form))
     for place, form in (
-        ("a URL", r"://[^\s/:@]*+:([^\s/]+)@"),
+        ("a URL", rf"://[^\s/:@?]*+:{NO_PORT}([^\s/]+)@"),
         ("a URL", URL_LOGIN),
         ("a URL", r"""[?&]key=([^\s"'&;|]++)"""),
         ("a URL", r"(?:hooks\.slack\.com/services|/api/webhooks)/([\w/-]++)"),
