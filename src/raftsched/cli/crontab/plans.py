@@ -13,6 +13,9 @@ from raftsched.cli.crontab.jobs import ImportedJob, ImportOptions, ValidLine, ch
 from raftsched.cli.crontab.kept_options import KeptOptions
 from raftsched.cli.crontab.matching import Matching, Traits, match
 from raftsched.client import JobSpec
+from raftsched.inputs.weekdays import check_weekdays
+from raftsched.model.errors import InvalidField
+from raftsched.v1 import job_pb2
 
 _NO_PROGRAM = "command"
 
@@ -69,11 +72,13 @@ def plan_import(
     comparable = [replace(one, user=kept.common.user) for one in traits] if kept.keeps_user else traits
     matching = match([line.traits for line in lines], comparable)
     undecided = _refuse_ambiguous(plan, lines, jobs, matching)
+    own_jobs = {line: jobs[job] for line, job in matching.jobs.items()}
+    undecided |= _refuse_quartz_weekdays(plan, lines, own_jobs)
     accepted = {position: line for position, line in enumerate(lines) if position not in undecided}
     matched = set(matching.jobs.values())
     if not plan.refused:
         plan.gone = [job for position, job in enumerate(jobs) if position not in matched and not job.has_ended]
-    own_jobs = {line: jobs[job] for line, job in matching.jobs.items()}
+    own_jobs = {line: job for line, job in own_jobs.items() if line in accepted}
     names = _Names(plan, jobs, is_foreign, may_rename=may_rename).choose(accepted, own_jobs)
     for position, line in accepted.items():
         own, was = own_jobs.get(position), traits[matching.jobs[position]] if position in own_jobs else None
@@ -100,6 +105,19 @@ def _refuse_ambiguous(
             refused |= {line: Remark(lines[line].entry.line, lines[line].entry.text, reason) for line in some}
     plan.refused += refused.values()
     return set(refused)
+
+
+def _refuse_quartz_weekdays(plan: ImportPlan, lines: Sequence[ValidLine], jobs: Mapping[int, ImportedJob]) -> set[int]:
+    """Refuses the lines whose weekday numbers the cluster would refuse, and returns them."""
+    refused = set()
+    for position, line in enumerate(lines):
+        stored = job_pb2.Cron(expression=jobs[position].spec.cron) if position in jobs else None
+        try:
+            check_weekdays(job_pb2.Cron(expression=line.entry.expression), stored)
+        except InvalidField as error:
+            plan.refused.append(Remark(line.entry.line, line.entry.text, error.message))
+            refused.add(position)
+    return refused
 
 
 def _listed(names: Sequence[str]) -> str:

@@ -375,3 +375,11 @@ def test_the_output_of_a_command_is_its_result(cli: CommandLine) -> None:
     created = cli.document("job", "create", "shell.run", "--queue", SHELL_QUEUE, "--payload-file", "-", given=payload)
     job = cli.wait_for_state(created["id"], "SUCCEEDED")
     assert cli.text("execution", "result", str(job["last_execution_id"])) == "copied 0 files\n"
+
+
+def test_a_line_with_quartz_weekdays_is_refused_by_its_number(cli: CommandLine, tmp_path: Path) -> None:
+    file = written(tmp_path, "@daily rotate-quartz\n\n0 8 ? * 2-6 b\n")
+    for options in (["--dry-run"], ["--sync"], []):
+        document = imported(cli, file, *options, code=1)
+        assert outcomes(document) == {1: "valid", 3: "refused"}
+        assert "MON-FRI" in str(document["lines"][1])
