@@ -49,6 +49,31 @@ def test_a_dedup_key_without_keep_lasts_while_its_run_can_be_replayed(
     assert cluster.client.get_key("charge") is None
 
 
+@pytest.mark.parametrize("failing", [(False, True), (True, False), (False, False, True)])
+def test_a_dedup_key_lasts_for_the_replay_of_a_run_that_has_found_it(
+    app: App, cluster: LocalCluster, failing: tuple[bool, ...]
+) -> None:
+    charged = []
+
+    @app.task
+    def order(fails: bool) -> None:
+        with current_context().dedup("charge") as once:
+            if not once.done:
+                charged.append(cluster.now)
+        if fails and cluster.now < MONDAY + DAY:
+            raise PermanentError("the template is broken")
+
+    cluster.add_worker(app)
+    for fails in failing:
+        order.send(fails)
+        cluster.run_until_idle()
+    pass_time(cluster, 9 * DAY)
+    cluster.client.replay([one.execution.id for one in cluster.client.dead_letters()])
+    assert (len(cluster.run_until_idle()), len(charged)) == (1, 1)
+    pass_time(cluster, 8 * DAY)
+    assert cluster.client.get_key("charge") is None
+
+
 @pytest.mark.parametrize("in_batch", [False, True])
 def test_a_chosen_request_id_lasts_seven_days_from_its_due_time(
     app: App, cluster: LocalCluster, in_batch: bool

@@ -4,7 +4,7 @@ A handler claims a key, does its work, and completes the key with a result. A cl
 execution, so an attempt that has lost its lease cannot claim anything. If the lease ends before the key is completed,
 the next attempt that asks gets the key. A key expires after the `keep_ms` that its claim asked for, but an uncompleted
 claim does not expire while its lease is valid. With `keep_while_unfinished`, a completed key does not expire while its
-execution may still run, also as a replay.
+execution may still run, also as a replay. Once that execution is over, the next one that finds the key takes its place.
 
 A claim with `records_start` completes its key at once, so no later lease can take the key over. Such a *start record*
 does not expire until its execution has ended.
@@ -23,7 +23,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import lru_cache
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateForbids, KeyNotOwned, LeaseOver
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.commands.acknowledge import apply_started
@@ -95,11 +95,11 @@ class _Changes:
             and _is_in_force(context, found)
             and (found.completed or _belongs_to_other_lease(context, found, command))
         ):
+            if _passes_on(context, found, command):
+                self.changed[row_key] = found._replace(execution=execution, occurrence=_occurrence(context, execution))
             return _not_granted(found)
-        expiry_ms, occurrence = context.now_ms + keep_ms, b""
-        if command.keep_while_unfinished:
-            (execution_row,) = context.executions.get_all([keys.pack_id(execution)])
-            occurrence = execution_row[rows.EXECUTION_JOB] + execution_row[rows.EXECUTION_SCHEDULED_FOR]
+        expiry_ms = context.now_ms + keep_ms
+        occurrence = _occurrence(context, execution) if command.keep_while_unfinished else b""
         is_start = command.records_start
         self.changed[row_key] = DedupRow(expiry_ms, keep_ms, execution, token, is_start, b"", occurrence, is_start)
         return _granted(token, expiry_ms)
@@ -164,6 +164,23 @@ class _Changes:
                 for one, token in self.started.items()
             ]
             apply_started(self._context, command_pb2.Started(blocks=blocks, started_ms=self._context.now_ms))
+
+
+def _occurrence(context: ApplyContext, execution: int) -> bytes:
+    (execution_row,) = context.executions.get_all([keys.pack_id(execution)])
+    return execution_row[rows.EXECUTION_JOB] + execution_row[rows.EXECUTION_SCHEDULED_FOR]
+
+
+def _passes_on(context: ApplyContext, found: DedupRow, command: command_pb2.ClaimKey) -> bool:
+    """Whether a completed key is from now on kept for the claim's execution, whose replay must find it too."""
+    return (
+        command.keep_while_unfinished
+        and found.completed
+        and bool(found.occurrence)
+        and found.execution != command.execution
+        and context.level >= levels.KEYS_OF_FINDERS
+        and not _is_in_use(context, found)
+    )
 
 
 def _check_key_and_keep(key: str, keep_ms: int, keep_field: str) -> None:
