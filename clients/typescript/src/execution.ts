@@ -21,6 +21,7 @@ import {
 } from "./gen/raftsched/v1/worker_pb.js";
 import { mask } from "./masking.js";
 import { checkOptions, checkType, type Shape } from "./options.js";
+import { withAuthor } from "./schedules.js";
 import type { Batch } from "./session/batch.js";
 import { withoutBigints } from "./stringify.js";
 import type { Fixed, SendOptions, Task } from "./task.js";
@@ -102,9 +103,9 @@ export class Execution {
     return this.#attempt.draining;
   }
 
-  /** A client with the worker's addresses and token. The worker closes it. */
+  /** A client with the worker's addresses and token, whose saves of schedules name this run. The worker closes it. */
   get client(): Client {
-    return this.#backend.client;
+    return withAuthor(this.#backend.client, this.id);
   }
 
   toJSON(): Record<string, unknown> {

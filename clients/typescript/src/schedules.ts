@@ -33,8 +33,8 @@ type Options = CallOptions & Author & { requestId?: string };
 /** Tells the cluster which run changes a schedule. */
 export interface Author {
   /**
-   * In a handler, pass `execution.id`: a run's save is ignored if somebody else has removed its schedule. 0n means that
-   * no handler makes the call.
+   * A run's save is ignored if somebody else has removed its schedule. `execution.client` names the run by itself;
+   * with another client, pass `execution.id`. 0n means that no handler makes the call.
    */
   executionId?: bigint;
 }
@@ -44,6 +44,30 @@ let hasWorker = false;
 
 export function noteWorker(): void {
   hasWorker = true;
+}
+
+/** The position of the options among the arguments of each method that takes an author. */
+const OPTIONS_AT = new Map<unknown, number>([
+  ["schedule", 3],
+  ["scheduleMany", 2],
+  ["unschedule", 2],
+  ["unscheduleAll", 2],
+]);
+
+/** Returns a view of the client whose changes of named schedules name the execution, unless they name another. */
+export function withAuthor<C extends Channels>(client: C, executionId: bigint): C {
+  return new Proxy(client, {
+    get(_, name) {
+      const [member, at] = [Reflect.get(client, name), OPTIONS_AT.get(name)];
+      if (typeof member !== "function" || name === "constructor") return member;
+      // The client's private fields cannot be reached through a proxy.
+      if (at === undefined) return member.bind(client);
+      return (...given: Author[]) => {
+        given[at] = { ...given[at], executionId: given[at]?.executionId ?? executionId };
+        return member.apply(client, given);
+      };
+    },
+  });
 }
 
 const [MAX_BATCH_CHANGES, MAX_BATCH_BYTES] = [5_000, 3 << 20];

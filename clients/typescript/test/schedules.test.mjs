@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Client, RaftschedError, task } from "raftsched";
+import { Client, RaftschedError, task, testExecution } from "raftsched";
 
 const remind = task("remind", { namespace: "shop", priority: 5, key: ({ id }) => id, delayMs: 1, maxDelayMs: 2 });
 
@@ -59,4 +59,18 @@ test("a change names its run, unless the node takes that only with a date", asyn
   await client.scheduleMany(remind, both);
   const authors = requests.map(({ changes }) => changes.map((one) => one.savedByExecutionId).join());
   assert.deepEqual(authors, ["7,7", "7,", "0,"]);
+});
+
+test("a handler's client names its run", async () => {
+  const [shared, requests] = scripted();
+  const { client, id } = testExecution({ client: shared });
+  await client.schedule(remind, "a", {}, { cron: "@daily" });
+  await client.scheduleMany(remind, [{ name: "a", payload: {}, cron: "@daily" }]);
+  await client.unschedule(remind, "a");
+  await client.unscheduleAll(remind, "a/");
+  await client.unschedule(remind, "a", { executionId: 0n });
+  const authors = requests.map(({ changes }) => changes[0].savedByExecutionId);
+  assert.deepEqual(authors, [id, id, id, id, 0n]);
+  assert.ok(client instanceof Client);
+  await client.close();
 });
