@@ -102,7 +102,8 @@ def put(
             circuit_breaker=bool(circuit_breaker),
             ignore_streaks=ignore_streaks,
         )
-    if (old := before.get((scope, name))) and (
+    default = before.get((scope, "*")) if scope == "tenant" else None
+    if (old := before.get((scope, name), default)) and (
         removed := _removed_options(old, stored, has_burst=bool(burst), has_weight=bool(weight))
     ):
         click.echo(f"removed from the limit: {', '.join(removed)}", err=True)

@@ -77,3 +77,9 @@ async def test_put_names_what_it_removes(api: Api, owner: str, old: str, new: st
     assert (await run(api, f"limit put {owner} {old}")).stderr == ""
     result = await run(api, f"--json limit put {owner} {new}")
     assert (result.stderr, "removed" in result.stdout) == (removed and f"removed from the limit: {removed}\n", False)
+
+
+async def test_put_names_what_a_tenant_loses_of_the_default(api: Api) -> None:
+    await run(api, "limit put tenant * --concurrency 5 --rate 10")
+    result = await run(api, "limit put tenant acme --weight 3")
+    assert result.stderr == "removed from the limit: --concurrency 5, --rate 10\n"
