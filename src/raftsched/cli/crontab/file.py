@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
-from raftsched.cli.crontab.passwords import is_secret_setting, masked_line, password_places
+from raftsched.cli.crontab.passwords import PASSWORD_ADVICE, is_secret_setting, masked_line, password_places
 from raftsched.common.saved_text import decode_text
 
 DIALECTS = ("debian", "cronie", "busybox")
@@ -55,10 +55,6 @@ _OPTION_COMMENT = re.compile(r"#+\s*(name|stderr|harmless)\s*:\s*(.*)", re.IGNOR
 _STATUSES = re.compile(r"[0-9]{1,3}(?:[ ,]+[0-9]{1,3})*")
 _COMMENTED_SCHEDULE = re.compile(rf"#++\s*+(?:@[a-z]+\s|[0-9*~H]\S*+\s++{_FIELD}\s++{_FIELD}\s)", re.IGNORECASE)
 _JOB_NAME = re.compile(r"\w[\w./+-]{0,119}")
-_PASSWORD_ADVICE = (
-    "Every viewer of the cluster could read it. Move it out of the crontab, into a variable in a file on the host: "
-    "/etc/raftsched-host/users/USER.env, or the file of raftsched worker --shell --env-file FILE"
-)
 
 # Variables that cron daemons act on. raftsched only passes them to the command's environment, and prints these notes.
 _ONLY_ENVIRONMENT = {
@@ -222,7 +218,7 @@ class _Reader:
         if assignment := _parse_assignment(text):
             name, value = assignment
             if is_secret_setting(name, value):
-                raise _InvalidLine(f"{name} seems to hold a password. {_PASSWORD_ADVICE}")
+                raise _InvalidLine(f"{name} seems to hold a password. {PASSWORD_ADVICE}")
             self._environment[name] = value
             return list(_setting_notes(name, value, self._dialect))
         if _LIKE_A_SETTING.match(text):
@@ -247,7 +243,7 @@ class _Reader:
             raise _InvalidLine("the command is empty before its first %")
         if places := password_places(rest):
             raise _InvalidLine(
-                f"the command seems to hold a password, in {' and '.join(places[:5])}. {_PASSWORD_ADVICE}"
+                f"the command seems to hold a password, in {' and '.join(places[:5])}. {PASSWORD_ADVICE}"
             )
         self._copied_bytes += sum(len(name) + len(value) + _SETTING_BYTES for name, value in self._environment.items())
         if self._copied_bytes > _MAX_SETTINGS_MIB << 20:

@@ -1,4 +1,4 @@
-"""Finds what looks like a password in a crontab, so that the import can refuse it and keep it out of its output.
+"""Finds what looks like a password in a crontab or a shell job, so that a command can refuse it without printing it.
 
 `secret_forms.py` says what looks like one. This module adds the syntax of crontabs and of the shell.
 """
@@ -10,10 +10,17 @@ from typing import NamedTuple
 from raftsched.common import masking
 from raftsched.common.secret_forms import FORMS, SHELL_WORD, is_secret, is_secret_name
 
+PASSWORD_ADVICE = (
+    "Every viewer of the cluster could read it. Move it into a variable in a file on the host: "
+    "/etc/raftsched-host/users/USER.env, or the file of raftsched worker --shell --env-file FILE"
+)
 # The shell replaces a value such as $(cat file) or "$NAME", so the crontab does not hold the password.
 _EXPANSION = re.compile(r'"?(?:`|\$[({A-Za-z_])')
 _SETTING = re.compile(r"""\s*+(?:(?:export|env|set)\s++)?["']?([\w.-]++)["']?\s*+=\s*+(.+)""", re.DOTALL)
 _NAME_BEFORE_VALUE = re.compile(r"(?<![\w-])(?:([\w-]++)=|(--[\w-]++)\s++(?!-))")
+# Such an option usually names an object or a column. Its value counts only if it looks generated.
+_KEY_OPTION = re.compile(r"--(?:(?:partition|sort|primary|object|s3)-)?keys?")
+_GENERATED = re.compile(r"(?<![A-Za-z0-9])(?=[0-9]*+[A-Za-z])(?=[A-Za-z]*+[0-9])[A-Za-z0-9]{12}")
 
 
 class _Password(NamedTuple):
@@ -63,7 +70,8 @@ def _passwords(command: str) -> Iterator[_Password]:
             continue
         if value := SHELL_WORD.match(command, found.end()):
             end = value.end()
-            if is_secret(name, value[0]) and not _EXPANSION.match(command, value.start()):
+            is_name = _KEY_OPTION.fullmatch(name) and not _GENERATED.search(value[0])
+            if is_secret(name, value[0]) and not is_name and not _EXPANSION.match(command, value.start()):
                 yield _Password(*value.span(), name)
     for place, form in FORMS:
         for found in form.finditer(command):

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from raftsched.cli.apply.payload_checks import warn_about_payload
+from raftsched.cli.apply.payload_checks import check_payload
 from raftsched.cli.bulk.options import connects_in_bulk
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.executions.commands import newest_skipped, print_executions
@@ -127,7 +127,7 @@ def create(
     """
     check_follow(connection, follow)
     spec = job_spec(handler, read_payload(payload, payload_file), options)
-    warn_about_payload(handler, spec.payload)
+    check_payload(handler, spec.payload)
     with connection.client() as client:
         try:
             created = client.create_spec(spec, request_id=request_id)

@@ -8,7 +8,7 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from raftsched.cli.apply.payload_checks import warn_about_payload
+from raftsched.cli.apply.payload_checks import check_payload
 from raftsched.cli.bulk.options import connects_in_bulk
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.jobs.several_jobs import change_each
@@ -200,6 +200,8 @@ def trigger(
     given = read_payload(payload, payload_file) if payload is not None or payload_file is not None else None
     with connection.client(namespace) as client:
         job = shown_job(client, chosen_job(job_id, name), request_id)
+        if given is not None:
+            _check_payload(client, job, given)
         started = client.trigger(
             chosen_job(job_id, name),
             payload=given,
@@ -208,8 +210,6 @@ def trigger(
             refuse_overlap=refuse_overlap,
             request_id=request_id,
         )
-        if given is not None:
-            _check_payload(client, job, given)
         if not started.skipped:
             _warn_of_unfinished(connection, client, job, started)
     if not connection.as_json:
@@ -226,10 +226,12 @@ def trigger(
 
 def _check_payload(client: SyncClient, job: int | str, payload: bytes) -> None:
     try:
-        warn_about_payload(client.get(job).handler, payload)
+        handler = client.get(job).handler
     except RaftschedError as error:
-        # The trigger has succeeded, so the command must not fail.
+        # The trigger may still succeed, as the repeat of a request whose job is gone.
         warn(f"the payload was not checked, because the job could not be read: {error}")
+    else:
+        check_payload(handler, payload)
 
 
 def _warn_of_unfinished(connection: Connection, client: SyncClient, job: int | str, started: Triggered) -> None:

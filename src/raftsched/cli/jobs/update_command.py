@@ -9,7 +9,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from raftsched.cli.apply.payload_checks import warn_about_payload
+from raftsched.cli.apply.payload_checks import check_payload
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.help_sections import JobCommand
 from raftsched.cli.jobs.commands import create, job_facts
@@ -126,8 +126,6 @@ def update(
         raise click.UsageError("nothing to change: name at least one setting")
     with connection.client() as client:
         before, after = _update(client, job_id, etag, changes)
-    if "payload" in changes or handler is not None:
-        warn_about_payload(after.handler, changes.get("payload", before.payload) or b"")
     if _is_of_host(before) and not _is_of_host(after):
         warn(
             "`hosts --host-jobs` and the Hosts page no longer list this job; they list one that runs a command or has "
@@ -184,8 +182,10 @@ def _update(client: SyncClient, job_id: int, etag: str, changes: dict[str, Any])
     The update is conditional on the job's etag, so that no other change can fall between reading the job and updating
     it. A conflict is retried, unless the user gave the etag.
     """
-    for _ in range(ROUNDS):
+    for round_number in range(ROUNDS):
         before = client.get(job_id, linearizable=True)
+        if round_number == 0 and ("payload" in changes or "handler" in changes):
+            check_payload(changes.get("handler", before.handler), changes.get("payload", before.payload) or b"")
         wanted = dict(changes)
         if before.cron is None and "cron" not in changes and (changes.get("start") or changes.get("end")):
             # An interval schedule has no time zone. --tz only served to parse --start and --end.

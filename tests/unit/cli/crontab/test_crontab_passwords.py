@@ -29,6 +29,7 @@ def output_of(text: str, *options: str) -> str:
         "@daily curl -H 'Authorization: Bearer hunter2' https://example.com",
         "@daily mysqldump -uroot -phunter2 shop",
         "@daily restic --password hunter2",
+        "@daily upload --key hunter2Xk81Lq0z",
         "@daily redis-cli -a hunter2 save",
         "@daily sshpass -p hunter2 ssh x",
         "SLACK=https://hooks.slack.com/services/T0/B0/hunter2",
@@ -65,6 +66,7 @@ TOKEN=
 SSH_AUTH_SOCK=/tmp/ssh-Xb/agent.1
 @daily certbot renew --key-type rsa --rsa-key-size 4096; clean --max-token-age 30
 @daily PGPASSWORD=$(cat /etc/pw) pg_dump -p 5432 --no-password shop
+@daily sort --key=2,3n a; aws s3api get-object --key backups/2027/shop.sql.gz b; curl http://h:8080?email=a@b
 @daily psql postgres://ann:$PW@db/shop
 @daily mysql -p"$PW" --password-file x; mkdir -p /a; curl https://example.com:8443/a@b
 """
