@@ -87,7 +87,7 @@ test("a refused job does not hide the others", async () => {
 test("a handler sends a job, and the hook sees each failure once", async () => {
   const [parent, child] = [task("parent", here), task("child", here)];
   const errors = [];
-  const worker = new Worker({ logger: { info() {}, warn() {} } })
+  const worker = new Worker({ namespace: here.namespace, logger: { info() {}, warn() {} } })
     .handle(parent, async (_, execution) => String((await execution.client.send(child)).id))
     .handle(child, () => Promise.reject(new RangeError()))
     .onError((error, { job }) => errors.push([job.handler, error.name]));
@@ -109,7 +109,7 @@ test("spawns and steps run concurrently, middleware cannot swallow a wait, and a
   async function* reusedBuffer() {
     for (const buffer = Buffer.of(1); buffer[0] < 3; buffer[0]++) yield buffer;
   }
-  const worker = new Worker({ logger: { info() {}, warn() {} } })
+  const worker = new Worker({ namespace: here.namespace, logger: { info() {}, warn() {} } })
     .use((_, next) => next().catch(String))
     .handle(byte, ([first]) => first)
     .handle(forgetful, (_, execution) => void execution.waitForSignal("never", bytes))
@@ -142,7 +142,7 @@ test("spawns and steps run concurrently, middleware cannot swallow a wait, and a
 async function runFlow(strict, code) {
   const [flow, child] = [task("flow", { ...here, maxAttempts: 2, strict }), task("part", here)];
   const [lines, stop] = [[], new AbortController()];
-  const serving = new Worker({ logger: { info() {}, warn: (line) => lines.push(line) } })
+  const serving = new Worker({ namespace: here.namespace, logger: { info() {}, warn: (line) => lines.push(line) } })
     .handle(child, (number) => number || assert.fail("declined"))
     .handle(flow, (_, execution) => code(execution, (key, ...numbers) => execution.spawn(child, numbers, { key })))
     .run(stop.signal);
@@ -281,7 +281,7 @@ test("handlers begin although the application has replaced its clock", async (co
   const job = await client.send(last);
   const tomorrowMs = Date.now() + 86_400_000;
   context.mock.method(Date, "now", () => tomorrowMs);
-  await new Worker().handle(last, () => stop.abort()).run(stop.signal);
+  await new Worker({ namespace: here.namespace }).handle(last, () => stop.abort()).run(stop.signal);
   context.mock.restoreAll();
   assert.equal(await client.waitResult(job.id, last.result), undefined);
 });
