@@ -51,6 +51,8 @@ type Execution struct {
 	keepsSuccessOutput atomic.Bool
 	// ctx ends when the worker stops the handler. Unlike the handler's context, no middleware can replace it.
 	ctx context.Context
+	// running is the context that the outermost middleware gets.
+	running runningContext
 	// hasEntries means that earlier runs have written to the journal.
 	hasEntries bool
 	strict     bool

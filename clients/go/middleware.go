@@ -38,9 +38,9 @@ func (r registration) within(middleware []Middleware) handler {
 		}
 	}
 	return func(ctx context.Context, e *Execution, payload []byte) (encoded, error) {
-		e.ctx, e.strict = ctx, r.strict
+		e.ctx, e.running, e.strict = ctx, runningContext{ctx, e}, r.strict
 		defer e.endOutput()
-		result, err := h.recovering(context.WithValue(ctx, runningKey{}, e), e, payload)
+		result, err := h.recovering(&e.running, e, payload)
 		if e.hasEntries || e.flow.Load() != nil {
 			err = e.ensureFlow().conclude(err)
 		}

@@ -24,6 +24,19 @@ var changeField = regexp.MustCompile(`^changes\[(\d+)\](\.save)?`)
 // runningKey is the key of the [Execution] in a handler's context.
 type runningKey struct{}
 
+// A runningContext has its execution under runningKey. Unlike context.WithValue, it costs a job no allocation.
+type runningContext struct {
+	context.Context
+	execution *Execution
+}
+
+func (c *runningContext) Value(key any) any {
+	if key == (runningKey{}) {
+		return c.execution
+	}
+	return c.Context.Value(key)
+}
+
 // hasWorker means that a call without a handler's context may still come from a handler.
 var hasWorker atomic.Bool
 
