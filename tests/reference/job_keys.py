@@ -57,9 +57,10 @@ class JobKeys(Trees):
         roots = {job: self.root_of(job) for job in self.present() if job.ancestors and job.state not in ENDS}
         return [job for job, root in roots.items() if key_of(root.spec) == key_of(spec) and root.state in ENDS]
 
-    def _cancel_orphans(self, spec: JobSpec) -> list[Job]:
-        """Returns the jobs at the top of the cancelled trees."""
-        tops = dict.fromkeys(job.ancestors[-1] for job in self._orphans(spec))
+    def _cancel_orphans(self, spec: JobSpec, tenant: str = "") -> list[Job]:
+        """Returns the jobs at the top of the cancelled trees. A tenant spares the trees of others."""
+        every_top = dict.fromkeys(job.ancestors[-1] for job in self._orphans(spec))
+        tops = [top for top in every_top if tenant in ("", top.job.spec.tenant)]
         for top in tops:
             self._cancel_family(top.family)
         return [top.job for top in tops]
@@ -132,10 +133,10 @@ class JobKeys(Trees):
         return absorbing
 
     def cancel_by_key(self, spec: JobSpec) -> list[Job]:
-        jobs = [job for job in reversed(self.places(spec)) if job]
+        jobs = [job for job in reversed(self.places(spec)) if job and spec.tenant in ("", job.spec.tenant)]
         for job in jobs:
             self._revoke(job)
-        return jobs + self._cancel_orphans(spec)
+        return jobs + self._cancel_orphans(spec, spec.tenant)
 
     def has_places_for(self, dead_letters: Sequence[Execution]) -> bool:
         """Whether each of these replays would find its key's waiting place free, or its tenant's older replay in it."""

@@ -79,7 +79,9 @@ def _bulk(world: World, specs: list[JobSpec], request_id: str) -> Outcomes:
 def cancel_by_key(world: World, step: Step) -> None:
     spec, request_id = _draw(world, step), f"cancel-{len(world.requests)}"
     step.text, step.rule, step.ends = f"job cancel --handler {spec.handler} --key {spec.key}", RULE, True
-    call = partial(world.clients[step.namespace].cancel_by_key, spec.handler, spec.key, request_id=request_id)
+    step.text += f", for the tenant {spec.tenant}" if spec.tenant else ""
+    client = world.clients[step.namespace]
+    call = partial(client.cancel_by_key, spec.handler, spec.key, tenant=spec.tenant, request_id=request_id)
     ids = _request(world, step, call)
     step.targets = world.model.cancel_by_key(spec)
     step.is_audited = bool(step.targets)

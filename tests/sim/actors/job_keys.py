@@ -127,8 +127,11 @@ class KeyClient(TreeClient):
 
     async def _cancel_key(self) -> None:
         key = self._draw_key()
-        request = job_pb2.CancelJobsByKeyRequest(handler=key[0], key=key[1])
-        await self._request(self._note_cancel(key), "CancelJobsByKey", request)
+        tenant = "a" if self._key_watch.separates_tenants and self._requests % 4 == 0 else ""
+        request = job_pb2.CancelJobsByKeyRequest(handler=key[0], key=key[1], tenant=tenant)
+        cancelled, _ = await self._request(self._note_cancel(key), "CancelJobsByKey", request)
+        for job in cancelled if tenant else ():
+            self._key_watch.check_tenant(job, tenant)
 
     async def _cancel_root(self) -> None:
         key = self._key_of[self._roots[-1]]

@@ -71,7 +71,7 @@ class JobKeyWatch:
 
     def check_tenant(self, job: int, tenant: str) -> None:
         if self._tenants.setdefault(job, tenant) != tenant:
-            raise Violation(f"job {job} has absorbed the sends of two tenants")
+            raise Violation(f"job {job} has been changed by the calls of two tenants")
 
     def execution_changed(self, context: ApplyContext, execution: int, execution_row: bytes) -> None:
         row = rows.ExecutionRow.unpack(execution_row)

@@ -68,7 +68,7 @@ def test_a_stopping_handler_fills_a_limit_also_after_its_job_is_gone(node: Node,
 def test_a_timed_out_handler_keeps_both_keys(node: Node, by: str, until: str) -> None:
     exclusive: dict[str, Any] = {"concurrency_key": "c", "concurrency_limit": 1}
     old = begin(node, **TIMED, **exclusive)
-    send(node, b"new")
+    send(node, b"new", tenant=TIMED["tenant"])
     node.create(payloads=[b"other"], **exclusive)
     end_lease(node, old, by)
     node.advance(STOP_WAIT_MAX_MS - 1)
