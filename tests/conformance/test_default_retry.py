@@ -13,6 +13,7 @@ import sqlalchemy as sql
 from raftsched.client import LONG_RETRY, App, Context, JobSpec, Node, SyncClient
 from raftsched.outbox.sqlalchemy import Outbox
 from tests.cluster.harness import Cluster
+from tests.conformance.rules import rule
 from tests.conformance.running import output
 from tests.waiting import DEADLINE_S, eventually
 
@@ -78,6 +79,7 @@ def send_by_rest(url: str) -> None:
     urllib.request.urlopen(request, timeout=DEADLINE_S).close()
 
 
+@rule("C29")
 @pytest.mark.cluster
 async def test_every_way_in_stores_the_same_settings(
     programs: dict[str, list[str]], cluster: Cluster, tmp_path: Path
