@@ -32,6 +32,7 @@ RANGES = {
     FieldDescriptor.TYPE_UINT64: (0, (1 << 64) - 1),
     FieldDescriptor.TYPE_FIXED64: (0, (1 << 64) - 1),
     FieldDescriptor.TYPE_INT32: (-(1 << 31), (1 << 31) - 1),
+    FieldDescriptor.TYPE_SINT32: (-(1 << 31), (1 << 31) - 1),
     FieldDescriptor.TYPE_UINT32: (0, (1 << 32) - 1),
 }
 NUMBERS = [0, 1, 2, 3, 255, 65_536, (1 << 31) - 1, (1 << 32) - 1, 1 << 48, (1 << 63) - 1, (1 << 64) - 1, -1, -(1 << 63)]
