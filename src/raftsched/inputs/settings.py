@@ -78,13 +78,11 @@ class ProfileTemplate(NamedTuple):
     hashed_middle: bytes
     hashed_tail: bytes
 
-    def filled(self, tenant: str, concurrency_key: str) -> bytes:
-        """Validates both values, and returns the complete serialized profile. Raises InvalidField."""
-        return b"".join((self.head, _tenant_bytes(tenant), self.middle, _key_bytes(concurrency_key), self.tail))
-
-    def hashed(self, tenant: str, concurrency_key: str) -> bytes:
-        """Returns what stands for the profile in a request's fingerprint."""
-        return self.head + _tenant_bytes(tenant) + self.hashed_middle + _key_bytes(concurrency_key) + self.hashed_tail
+    def filled(self, tenant: str, concurrency_key: str) -> tuple[bytes, bytes]:
+        """Returns the complete serialized profile, and what stands for it in a fingerprint. Raises InvalidField."""
+        head, middle, tail, hashed_middle, hashed_tail = self
+        head, key = head + _tenant_bytes(tenant), _key_bytes(concurrency_key)
+        return b"".join((head, middle, key, tail)), b"".join((head, hashed_middle, key, hashed_tail))
 
 
 def job_settings(job: job_pb2.Job, *, recurring: bool, dependency_rule: int = 0) -> JobSettings:
@@ -104,7 +102,7 @@ def job_settings(job: job_pb2.Job, *, recurring: bool, dependency_rule: int = 0)
 
 def profile_bytes(settings: JobSettings, level: int = levels.HIGHEST, is_frequent: bool = False) -> bytes:
     """Validates settings, and returns the serialized internal.v1.Profile. Raises InvalidField, relative to the job."""
-    return profile_template(settings.common, level, is_frequent).filled(settings.tenant, settings.concurrency_key)
+    return profile_template(settings.common, level, is_frequent).filled(settings.tenant, settings.concurrency_key)[0]
 
 
 @lru_cache(maxsize=16_384)

@@ -172,11 +172,10 @@ class CommandBuilder:
         )
         # By a schedule's field name, its serialized value, and the namespace of its calendars.
         self._times: dict[tuple[str, bytes, str], Times] = {}
-        # The columns, with an item for each job. `_hashed_labels` has the labels as the fingerprint has them.
+        # The columns, with an item for each job. The `_hashed` ones have the form that the fingerprint covers.
         self._shared: list[_Shared] = []
         self.profiles: list[bytes] = []
-        self._tenants: list[str] = []
-        self._concurrency_keys: list[str] = []
+        self._hashed_profiles: list[bytes] = []
         self.names: list[str] = []
         self.payloads: list[bytes] = []
         self.job_keys: list[str] = []
@@ -209,11 +208,11 @@ class CommandBuilder:
             rest: self._add_rest(*rest, waits_for, self._caches_crons or len(jobs) > 1) for rest in dict.fromkeys(rests)
         }
         self._shared += (shared := [*map(distinct.__getitem__, rests)])
-        self.profiles += map(ProfileTemplate.filled, [one.template for one in shared], tenants, concurrency_keys)
+        filled = [*map(ProfileTemplate.filled, [one.template for one in shared], tenants, concurrency_keys)]
+        self.profiles += [profile for profile, _ in filled]
+        self._hashed_profiles += [hashed for _, hashed in filled]
         _check_texts(names, limits.NAME_MAX_LENGTH, "name")
         self._count_payloads(payloads)
-        self._tenants += tenants
-        self._concurrency_keys += concurrency_keys
         self.names += names
         self.payloads += payloads
         self.job_keys += keys
@@ -227,12 +226,12 @@ class CommandBuilder:
         """
         command = command_pb2.Command()
         create = command.create_jobs
-        # The position of one job with each profile.
-        users = dict(zip(self.profiles, count()))
-        indexes = dict(zip(users, count()))
+        indexes = dict(zip(dict.fromkeys(self.profiles), count()))
         profiles = [*map(indexes.__getitem__, self.profiles)]
         schedules, _, due_ms, _, policies, delayed, upstreams, positions = zip(*self._shared, strict=True)
-        hashed = self._hashed_jobs(profiles)
+        # The default retry policy may part or join jobs' profiles, so the fingerprint has indexes of its own.
+        settings = dict(zip(dict.fromkeys(self._hashed_profiles), count()))
+        hashed = self._hashed_jobs(map(settings.__getitem__, self._hashed_profiles))
         if packs and not any(upstreams):
             create.packed.profiles.extend(profiles)
             create.packed.schedules.extend(schedules)
@@ -256,8 +255,6 @@ class CommandBuilder:
         if any(self.job_keys):
             set_keys(create, self.job_keys, policies)
         # So far the fingerprint covers only each job's indexes into the lists of profiles and schedules.
-        shared, tenants, keys = self._shared, self._tenants, self._concurrency_keys
-        settings = [shared[at].template.hashed(tenants[at], keys[at]) for at in users.values()]
         hashed += map(_length_prefixed, (*map(str.encode, nodes), *settings, *self._schedules.indexes))
         create.key_namespace, create.key = key_namespace, key
         create.fingerprint = _fingerprint(b"".join(hashed), self.job_keys, policies)
@@ -268,18 +265,10 @@ class CommandBuilder:
 
         Returns the requests, which still lack their request id, trace and audit record.
         """
-        columns = (
-            self._hashed_jobs(repeat(0)),
-            self.profiles,
-            self.job_keys,
-            self._shared,
-            self._tenants,
-            self._concurrency_keys,
-        )
+        columns = self._hashed_jobs(repeat(0)), self.profiles, self._hashed_profiles, self.job_keys, self._shared
         add = many.requests.add
         requests = [add() for _ in self._shared]
-        for request, hashed, profile, key, shared, tenant, concurrency_key in zip(requests, *columns, strict=True):
-            settings = shared.template.hashed(tenant, concurrency_key)
+        for request, hashed, profile, settings, key, shared in zip(requests, *columns, strict=True):
             request.fingerprint = _fingerprint(hashed + _length_prefixed(settings), (key,), (shared.key_policy,))
             request.profile = profile
             if shared.is_delayed:

@@ -191,6 +191,10 @@ async def test_a_repeat_may_cross_the_rise_of_the_level(old: tuple[Api, Client])
         await client.create_spec(replace(spec, key="other", retry=PICKY, at_most_once=True), request_id="partial")
         await client.create_many([replace(spec, key="many"), replace(spec, tenant="")], request_id="batch")
         await client.create_workflow([Node("step", spec)], request_id="workflow")
+        # The new default joins the profiles of these steps, and parts those of the two schedules.
+        await client.create_workflow([Node("a", spec), Node("b", replace(spec, retry=LONG_RETRY))], request_id="joined")
+        often, seldom = (JobSpec("h", every=every, start=timedelta(days=1)) for every in (60, 86_400))
+        await client.create_many([often, seldom, replace(spec, key="parted")], request_id="parted")
 
     await send_all("first")
     await client.create("h", retry=LONG_RETRY, request_id="spelled out")
