@@ -45,7 +45,7 @@ class Flow:
     def start(self, parent: Callable[[Context], Any], *, strict: bool = True) -> Execution:
         self.app.handler("parent", strict=strict)(parent)
         self.cluster.add_worker(self.app)
-        self.job = self.cluster.client.create("parent").id
+        self.job = self.cluster.client.create("parent", retry=RetryPolicy(max_attempts=3)).id
         return self.settle()
 
     def settle(self) -> Execution:

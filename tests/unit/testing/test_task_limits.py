@@ -82,7 +82,7 @@ def test_a_deployment_with_fewer_attempts_starts_no_further_one(cluster: LocalCl
 def test_the_context_and_the_watchdog_have_the_tasks_limits(app: App, cluster: LocalCluster) -> None:
     seen = []
 
-    @app.task(name="hang", run_timeout=0.2, retry=RetryPolicy(max_attempts=1))
+    @app.task(name="hang", run_timeout=2, retry=RetryPolicy(max_attempts=1))
     async def hang() -> None:
         seen.append((current_context().max_attempts, current_context().deadline is not None))
         await asyncio.Future()

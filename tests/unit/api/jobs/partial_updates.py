@@ -5,7 +5,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from raftsched.client import LONG_RETRY, Calendar, CalendarUse, Client, FoldPolicy, GapPolicy, Retention
+from raftsched.client import Calendar, CalendarUse, Client, FoldPolicy, GapPolicy, Retention
 
 START, END = datetime(2080, 1, 1, tzinfo=UTC), datetime(2090, 1, 1, tzinfo=UTC)
 
@@ -37,6 +37,7 @@ async def check_partial_updates(client: Client) -> None:
     shorter = await client.update(job.id, end=END)
     assert (shorter.every, shorter.end, shorter.next_run_time) == (HOUR, END, interval.next_run_time)
 
+    retry = shorter.retry
     await asyncio.gather(
         client.update(job.id, retry={"max_attempts": 9}),
         client.update(job.id, retry={"max_backoff": 2 * HOUR}),
@@ -44,4 +45,4 @@ async def check_partial_updates(client: Client) -> None:
         client.update(job.id, retention={"max_executions": 5}),
     )
     job = await client.get(job.id)
-    assert (job.retry, job.retention) == (replace(LONG_RETRY, max_attempts=9, max_backoff=2 * HOUR), Retention(HOUR, 5))
+    assert (job.retry, job.retention) == (replace(retry, max_attempts=9, max_backoff=2 * HOUR), Retention(HOUR, 5))
