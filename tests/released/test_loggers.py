@@ -26,4 +26,5 @@ def test_the_loggers_in_users_processes_keep_their_names(package: str) -> None:
     now = logger_names((str(path.relative_to(source)), path.read_text()) for path in source.rglob("*.py"))
     promised = {name for name in then if name.startswith(f"{package}.")}
     assert promised
-    assert promised <= now
+    unreleased = (ROOT / "CHANGELOG.md").read_text().split("\n## ")[1]
+    assert promised - now == set(re.findall(rf"The logger `({package}\.[\w.]+)` is gone", unreleased))

@@ -118,7 +118,7 @@ function latestSkip(recent, run) {
  * @param {Api.Run} run @param {Api.Run | undefined} latest @returns {Generator<Finding>}
  */
 function* unsuccessfulFindings(run, latest) {
-  if (!["DEAD_LETTER", "FAILED", "CANCELLED"].includes(run.outcome))
+  if (!["DEAD_LETTER", "FAILED", "CANCELLED"].includes(run.outcome ?? ""))
     yield ["RETRYING", run.error || "an attempt has failed"];
   else if (run.execution_id !== latest?.execution_id) yield runFinding(run);
 }
