@@ -201,6 +201,8 @@ class Execution:
     # The number of its leases, and of the failures that count towards `max_attempts`.
     attempts: int = 0
     failures: int = 0
+    # Unlike `failures`, this outlasts a flow's progress.
+    has_failed: bool = False
     # A stopping worker has released its last attempt.
     is_released: bool = False
     # Whether its latest retryable failure was under an open circuit breaker, and so counts as a release.

@@ -357,6 +357,7 @@ class Model:
             may_retry, may_repeat = outcome in ("failure", "release"), not one.spec.at_most_once
             one.is_released = may_repeat and (outcome == "release" or (outcome == "failure" and one.is_spared))
             one.failures += outcome != "success" and not one.is_released
+            one.has_failed |= one.failures > 0
             if outcome == "success":
                 self._end(one, "SUCCEEDED")
             elif one.is_cancel_requested:

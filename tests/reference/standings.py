@@ -1,6 +1,7 @@
 """Checks rule 20: follows which tick counts against each recurring job, and compares that with the job list."""
 
 from collections.abc import Iterator
+from itertools import takewhile
 
 from tests.reference.jobs import ENDS, Execution, Job, ms
 from tests.reference.world import Step, World
@@ -14,6 +15,8 @@ def failures_count_until_a_success(world: World, _step: Step) -> Iterator[str]:
     for job in recurring:
         run = listed[job.id].unsuccessful_run
         real, allowed = run and ms(run.scheduled_for), _allowed(world, job)
+        if retrying := _retrying_ticks(job):
+            allowed = {max(tick or 0, *retrying) for tick in allowed}
         if real not in allowed:
             yield f"the tick that counts against {job} is {real}, not one of {allowed}"
         world.failing_ticks[job] = real
@@ -27,6 +30,12 @@ def _allowed(world: World, job: Job) -> set[int | None]:
     for _ in changed[:8]:
         allowed = {(new, left - {one}) for tick, left in allowed for one in left for new in _after(tick, one)}
     return {tick for tick, _ in allowed} | ({None, *(one.time_ms for one in changed)} if changed[8:] else set())
+
+
+def _retrying_ticks(job: Job) -> list[int]:
+    """The failed runs that are newer than all ended ones count whatever an older run does."""
+    newest_first = (one for one in reversed(job.executions) if not (one.is_replay or one.is_backfilled))
+    return [one.time_ms for one in takewhile(lambda one: one.state not in ENDS, newest_first) if one.has_failed]
 
 
 def _has_new_outcome(world: World, one: Execution) -> bool:

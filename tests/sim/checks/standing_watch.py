@@ -19,7 +19,11 @@ class StandingWatch:
 
     def status_changed(self, execution_row: bytes) -> None:
         if (status := execution_row[rows.EXECUTION_STATUS]) in (*TERMINAL, ExecutionState.FAILED):
-            outcome = None if is_repeat(execution_row) else status == ExecutionState.SUCCEEDED
+            outcome = (
+                None
+                if is_repeat(execution_row) or status == ExecutionState.FAILED
+                else status == ExecutionState.SUCCEEDED
+            )
             self._outcomes[execution_row[rows.EXECUTION_JOB]].add(outcome)
 
     def entry_applied(self, machine: Machine) -> None:

@@ -5,18 +5,22 @@ backfill *repeats* an earlier tick, so its success makes up only for runs up to 
 and neither does its failure if a later tick has succeeded. Any other success makes up for all that came before it.
 
 A recurring job's standing is stored as its runs end (state/rules/executions/standings.py), so retention cannot change
-it. A one-off stays only as long as its latest run, so its standing is derived from its history.
+it. The failed attempts of its latest run are not stored, because they are common, and a retry makes up for most.
+Readers find such a run in the history, and it counts until it or a newer run ends. A one-off stays only as long as its
+latest run, so its whole standing is derived from its history.
 """
 
 from collections.abc import Iterable, Sequence
 from itertools import pairwise
 
 from raftsched.model import levels
-from raftsched.model.transitions import ExecutionState
+from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.memory import job_history
 from raftsched.state.memory.profiles import read_profile
 from raftsched.store import rows
+from raftsched.store.arrays import Mask
 from raftsched.store.environment import Reads, level_of
+from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.index import change_ms
 from raftsched.store.jobs import standing_rows
 from raftsched.store.jobs.dependency_rows import is_recurring
@@ -35,11 +39,18 @@ Run = tuple[int, bytes]
 def standing_of(reads: Reads, packed_job: bytes, job_row: bytes, known: Sequence[Run] = ()) -> Standing | None:
     """Returns None if no run counts against the job. See `derive` for `known`."""
     is_stored = level_of(reads) >= levels.STORED_STANDINGS and is_recurring(reads, packed_job, job_row)
-    if is_stored and (stored := standing_rows.get(reads, packed_job)):
-        return stored
-    if is_stored and reads.get(reads.tables.meta, meta_keys.META_UNJUDGED) is None:
-        return None
-    return derive(reads, latest_runs(reads, packed_job, job_row), known)
+    standing = standing_rows.get(reads, packed_job) if is_stored else None
+    if not (standing or (is_stored and reads.get(reads.tables.meta, meta_keys.META_UNJUDGED) is None)):
+        return derive(reads, latest_runs(reads, packed_job, job_row), known)
+    for run in job_history.runs(reads, packed_job, rows.number_at(job_row, rows.JOB_LAST_EXECUTION), MAX_LINKS):
+        if is_repeat(execution_row := run[1]):
+            continue
+        if execution_row[rows.EXECUTION_STATUS] in TERMINAL:
+            break
+        # A flow's progress resets its failures, but leaves the error.
+        if has_failed(execution_row) or execution_row[rows.EXECUTION_ERROR]:
+            standing = after(standing, *run)
+    return standing
 
 
 def after(standing: Standing | None, execution: int, execution_row: bytes) -> Standing | None:
@@ -127,6 +138,12 @@ def is_cancelled(execution_row: bytes) -> bool:
 
 def is_repeat(execution_row: bytes) -> bool:
     return rows.cause_of(execution_row) in (EXECUTION_CAUSE_REPLAY, EXECUTION_CAUSE_BACKFILL)
+
+
+def are_repeats(batch: ExecutionBatch) -> Mask:
+    causes = batch.causes & rows.CAUSE_BITS
+    found: Mask = (causes == EXECUTION_CAUSE_REPLAY) | (causes == EXECUTION_CAUSE_BACKFILL)
+    return found
 
 
 def tick_ms_of(execution_row: bytes) -> int:

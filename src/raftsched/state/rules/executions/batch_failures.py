@@ -75,7 +75,7 @@ def _fail(context: ApplyContext, ended: ExecutionBatch, errors: Sequence[bytes],
         waiting = retried.changed(status=ExecutionState.FAILED, suspicion=suspicion.NONE)
         context.executions.write(run_times.before_backoffs(context, waiting))
         context.due.put_retries(retried["job"], retried.ids, retry_ms[is_retried])
-        standings.on_unsuccessful(context, waiting)
+        standings.on_unsuccessful(context, waiting, will_retry=True)
     if len(retried) < len(failed):
         _make_dead_letters(context, failed.where(~is_retried), retry_ms[~is_retried] == _TOO_LATE)
 

@@ -36,11 +36,11 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: E
             )
 
 
-def on_unsuccessful(context: ApplyContext, batch: ExecutionBatch) -> None:
+def on_unsuccessful(context: ApplyContext, batch: ExecutionBatch, *, will_retry: bool = False) -> None:
     """Call after writing executions that have failed an attempt or were cancelled."""
     if context.level < levels.STORED_STANDINGS:
         return
-    for execution, execution_row, job_row in _of_recurring_jobs(context, batch):
+    for execution, execution_row, job_row in _of_recurring_jobs(context, batch, skips_latest=will_retry):
         standing = standing_rows.get(context.writer, packed_job := execution_row[rows.EXECUTION_JOB])
         if standing or not (standings.is_repeat(execution_row) and _is_outdated(context, job_row, execution_row)):
             standing_rows.put(context.writer, packed_job, standings.after(standing, execution, execution_row))
@@ -52,13 +52,20 @@ def on_replaced(context: ApplyContext, execution_row: bytes) -> None:
         standing_rows.put(context.writer, packed_job, standings.after_replacement(standing, execution_row))
 
 
-def _of_recurring_jobs(context: ApplyContext, batch: ExecutionBatch) -> Iterator[tuple[int, bytes, bytes]]:
-    """Yields the id, the row and the job's row of each execution whose job recurs."""
+def _of_recurring_jobs(
+    context: ApplyContext, batch: ExecutionBatch, *, skips_latest: bool = False
+) -> Iterator[tuple[int, bytes, bytes]]:
+    """Yields the id, the row and the job's row of each execution whose job recurs.
+
+    `skips_latest` leaves out the latest execution of each job, unless it is a repeat.
+    """
     writer = context.writer
     heads = job_heads.read(writer, batch["job"])
     may_recur = heads["schedule"] != 0
     if writer.has_rows(context.tables.waits):
         may_recur |= heads["state"] != rows.JOB_FIRED
+    if skips_latest:
+        may_recur &= (heads["last_execution"] != batch.ids) | standings.are_repeats(batch)
     for at in may_recur.nonzero()[0].tolist():
         packed_job = (execution_row := batch.row(at))[rows.EXECUTION_JOB]
         if (job_row := job_table.get(writer, packed_job)) and is_recurring(writer, packed_job, job_row):
