@@ -162,9 +162,10 @@ def _follow_retention(world: World) -> None:
 
 
 def _listed_skips(world: World, job: Job) -> set[int]:
-    """Returns the skipped ticks that retention has left, because it met them while the job still had a downstream."""
+    """Returns the skipped ticks that retention has left: for a former downstream, or behind an unfinished run."""
     was_upstream = any(job in one.upstreams for one in world.model.jobs.values())
-    found = world.client.occurrences(job.id) if was_upstream and job.id in world.seen.jobs else ()
+    may_have_some = job.skipped and (was_upstream or job.executions)
+    found = world.client.occurrences(job.id) if may_have_some and job.id in world.seen.jobs else ()
     spans = [
         (ms(one.scheduled_for), ms(one.last_scheduled_for)) for one in found if one.skipped not in (None, "CALENDAR")
     ]

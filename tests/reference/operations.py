@@ -363,6 +363,8 @@ def change_executions(world: World, step: Step) -> None:
         chosen = [one for one in chosen if not step.ends or {*chosen}.isdisjoint(one.job.ancestors)]
         chosen.sort(key=lambda one: one.id, reverse=verb != "replay")
         had_due = bool(world.model.due())
+        # The action has not counted a missed tick that waits its turn, so it leaves that alone.
+        in_turn = [job for job in world.model.present() if job.next_ms is not None and world.model.waits_its_turn(job)]
         comparison.follow_order(world, world.peek())
         for one in chosen:
             if not (verb == "replay" and (world.model.is_outdated(one) or world.model.is_superseded(one))):
@@ -373,7 +375,7 @@ def change_executions(world: World, step: Step) -> None:
         freed = {one.job for one in chosen}
         queues = [job for job in world.model.present() if not freed.isdisjoint((job, *job.predecessors))]
         moved_up = [one for job in queues for one in job.unfinished if not one.id]
-        for job in [job for job in reversed(world.model.due()) if step.ends and matches(job)]:
+        for job in [job for job in reversed(world.model.due()) if step.ends and matches(job) and job not in in_turn]:
             chosen += world.model.cancel_due(job)
             step.rule = 8
         # A cancel that takes unfired jobs may also take a tick that has just left an overlap queue.
