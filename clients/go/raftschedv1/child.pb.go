@@ -401,7 +401,9 @@ type CheckWaitRequest struct {
 	OtherSignals []string `protobuf:"bytes,9,rep,name=other_signals,json=otherSignals,proto3" json:"other_signals,omitempty"`
 	// Whether the handler is strict. Set it, even to false, exactly if the lease has a journal. Without it, a replay of
 	// the execution replays all its failed children.
-	Strict        *bool `protobuf:"varint,10,opt,name=strict,proto3,oneof" json:"strict,omitempty"`
+	Strict *bool `protobuf:"varint,10,opt,name=strict,proto3,oneof" json:"strict,omitempty"`
+	// Only for a handler's own sleep. Needs LeaseBatch.has_detailed_journals.
+	Sleep         *Sleep `protobuf:"bytes,11,opt,name=sleep,proto3" json:"sleep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -506,6 +508,68 @@ func (x *CheckWaitRequest) GetStrict() bool {
 	return false
 }
 
+func (x *CheckWaitRequest) GetSleep() *Sleep {
+	if x != nil {
+		return x.Sleep
+	}
+	return nil
+}
+
+// What tells a handler's sleeps apart, besides their order. The cluster stores it with the first call.
+type Sleep struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Up to 150 characters; may be empty.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Unset for a sleep until a time.
+	Duration      *durationpb.Duration `protobuf:"bytes,2,opt,name=duration,proto3" json:"duration,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Sleep) Reset() {
+	*x = Sleep{}
+	mi := &file_raftsched_v1_child_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Sleep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Sleep) ProtoMessage() {}
+
+func (x *Sleep) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_child_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Sleep.ProtoReflect.Descriptor instead.
+func (*Sleep) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Sleep) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Sleep) GetDuration() *durationpb.Duration {
+	if x != nil {
+		return x.Duration
+	}
+	return nil
+}
+
 type CheckWaitResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Outcome WaitOutcome            `protobuf:"varint,1,opt,name=outcome,proto3,enum=raftsched.v1.WaitOutcome" json:"outcome,omitempty"`
@@ -523,7 +587,7 @@ type CheckWaitResponse struct {
 
 func (x *CheckWaitResponse) Reset() {
 	*x = CheckWaitResponse{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[3]
+	mi := &file_raftsched_v1_child_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -535,7 +599,7 @@ func (x *CheckWaitResponse) String() string {
 func (*CheckWaitResponse) ProtoMessage() {}
 
 func (x *CheckWaitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[3]
+	mi := &file_raftsched_v1_child_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -548,7 +612,7 @@ func (x *CheckWaitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckWaitResponse.ProtoReflect.Descriptor instead.
 func (*CheckWaitResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{3}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CheckWaitResponse) GetOutcome() WaitOutcome {
@@ -604,7 +668,7 @@ type CancelChildrenRequest struct {
 
 func (x *CancelChildrenRequest) Reset() {
 	*x = CancelChildrenRequest{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[4]
+	mi := &file_raftsched_v1_child_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -616,7 +680,7 @@ func (x *CancelChildrenRequest) String() string {
 func (*CancelChildrenRequest) ProtoMessage() {}
 
 func (x *CancelChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[4]
+	mi := &file_raftsched_v1_child_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -629,7 +693,7 @@ func (x *CancelChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelChildrenRequest.ProtoReflect.Descriptor instead.
 func (*CancelChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{4}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CancelChildrenRequest) GetExecutionId() uint64 {
@@ -662,7 +726,7 @@ type CancelChildrenResponse struct {
 
 func (x *CancelChildrenResponse) Reset() {
 	*x = CancelChildrenResponse{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[5]
+	mi := &file_raftsched_v1_child_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -674,7 +738,7 @@ func (x *CancelChildrenResponse) String() string {
 func (*CancelChildrenResponse) ProtoMessage() {}
 
 func (x *CancelChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[5]
+	mi := &file_raftsched_v1_child_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -687,7 +751,7 @@ func (x *CancelChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelChildrenResponse.ProtoReflect.Descriptor instead.
 func (*CancelChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{5}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CancelChildrenResponse) GetIndex() uint64 {
@@ -719,7 +783,7 @@ type ListChildrenRequest struct {
 
 func (x *ListChildrenRequest) Reset() {
 	*x = ListChildrenRequest{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[6]
+	mi := &file_raftsched_v1_child_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -731,7 +795,7 @@ func (x *ListChildrenRequest) String() string {
 func (*ListChildrenRequest) ProtoMessage() {}
 
 func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[6]
+	mi := &file_raftsched_v1_child_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -744,7 +808,7 @@ func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenRequest.ProtoReflect.Descriptor instead.
 func (*ListChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{6}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListChildrenRequest) GetExecutionId() uint64 {
@@ -817,7 +881,7 @@ type ListChildrenResponse struct {
 
 func (x *ListChildrenResponse) Reset() {
 	*x = ListChildrenResponse{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[7]
+	mi := &file_raftsched_v1_child_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -829,7 +893,7 @@ func (x *ListChildrenResponse) String() string {
 func (*ListChildrenResponse) ProtoMessage() {}
 
 func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[7]
+	mi := &file_raftsched_v1_child_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -842,7 +906,7 @@ func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenResponse.ProtoReflect.Descriptor instead.
 func (*ListChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{7}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListChildrenResponse) GetChildren() []*Child {
@@ -904,7 +968,7 @@ type Child struct {
 
 func (x *Child) Reset() {
 	*x = Child{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[8]
+	mi := &file_raftsched_v1_child_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -916,7 +980,7 @@ func (x *Child) String() string {
 func (*Child) ProtoMessage() {}
 
 func (x *Child) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[8]
+	mi := &file_raftsched_v1_child_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -929,7 +993,7 @@ func (x *Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Child.ProtoReflect.Descriptor instead.
 func (*Child) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{8}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Child) GetKey() string {
@@ -1056,7 +1120,7 @@ type SignalJobRequest struct {
 
 func (x *SignalJobRequest) Reset() {
 	*x = SignalJobRequest{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[9]
+	mi := &file_raftsched_v1_child_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1068,7 +1132,7 @@ func (x *SignalJobRequest) String() string {
 func (*SignalJobRequest) ProtoMessage() {}
 
 func (x *SignalJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[9]
+	mi := &file_raftsched_v1_child_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1081,7 +1145,7 @@ func (x *SignalJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalJobRequest.ProtoReflect.Descriptor instead.
 func (*SignalJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{9}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SignalJobRequest) GetId() uint64 {
@@ -1145,7 +1209,7 @@ type SignalJobResponse struct {
 
 func (x *SignalJobResponse) Reset() {
 	*x = SignalJobResponse{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[10]
+	mi := &file_raftsched_v1_child_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1157,7 +1221,7 @@ func (x *SignalJobResponse) String() string {
 func (*SignalJobResponse) ProtoMessage() {}
 
 func (x *SignalJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[10]
+	mi := &file_raftsched_v1_child_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1170,7 +1234,7 @@ func (x *SignalJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalJobResponse.ProtoReflect.Descriptor instead.
 func (*SignalJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{10}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SignalJobResponse) GetJobId() uint64 {
@@ -1237,14 +1301,18 @@ type JournalEntry struct {
 	// For a FAILED wait: the numbers of the spawns with failed children that no earlier wait has reported.
 	FailedSpawns []uint32 `protobuf:"varint,22,rep,packed,name=failed_spawns,json=failedSpawns,proto3" json:"failed_spawns,omitempty"`
 	// The step was called by another step's function or by a spawn's list of jobs, so later runs may skip it.
-	Nested        bool `protobuf:"varint,23,opt,name=nested,proto3" json:"nested,omitempty"`
+	Nested bool `protobuf:"varint,23,opt,name=nested,proto3" json:"nested,omitempty"`
+	// See StepCall.end_order.
+	EndOrder uint32 `protobuf:"varint,24,opt,name=end_order,json=endOrder,proto3" json:"end_order,omitempty"`
+	// See CheckWaitRequest.sleep.
+	Sleep         *Sleep `protobuf:"bytes,25,opt,name=sleep,proto3" json:"sleep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JournalEntry) Reset() {
 	*x = JournalEntry{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[11]
+	mi := &file_raftsched_v1_child_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1256,7 +1324,7 @@ func (x *JournalEntry) String() string {
 func (*JournalEntry) ProtoMessage() {}
 
 func (x *JournalEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[11]
+	mi := &file_raftsched_v1_child_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1269,7 +1337,7 @@ func (x *JournalEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JournalEntry.ProtoReflect.Descriptor instead.
 func (*JournalEntry) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{11}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *JournalEntry) GetPosition() uint32 {
@@ -1433,6 +1501,20 @@ func (x *JournalEntry) GetNested() bool {
 	return false
 }
 
+func (x *JournalEntry) GetEndOrder() uint32 {
+	if x != nil {
+		return x.EndOrder
+	}
+	return 0
+}
+
+func (x *JournalEntry) GetSleep() *Sleep {
+	if x != nil {
+		return x.Sleep
+	}
+	return nil
+}
+
 type StepError struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 4 KiB.
@@ -1447,7 +1529,7 @@ type StepError struct {
 
 func (x *StepError) Reset() {
 	*x = StepError{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[12]
+	mi := &file_raftsched_v1_child_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1459,7 +1541,7 @@ func (x *StepError) String() string {
 func (*StepError) ProtoMessage() {}
 
 func (x *StepError) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[12]
+	mi := &file_raftsched_v1_child_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1472,7 +1554,7 @@ func (x *StepError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepError.ProtoReflect.Descriptor instead.
 func (*StepError) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{12}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *StepError) GetMessage() string {
@@ -1509,14 +1591,22 @@ type StepCall struct {
 	// With `error`: the step has returned, and the error says why its result cannot be stored.
 	ResultLost bool `protobuf:"varint,5,opt,name=result_lost,json=resultLost,proto3" json:"result_lost,omitempty"`
 	// See JournalEntry.nested. Only a claim needs it.
-	Nested        bool `protobuf:"varint,6,opt,name=nested,proto3" json:"nested,omitempty"`
+	Nested bool `protobuf:"varint,6,opt,name=nested,proto3" json:"nested,omitempty"`
+	// The further fields need LeaseBatch.has_detailed_journals.
+	//
+	// In a claim: the worker gives the step's function ClaimResponse.step_key as its idempotency key.
+	UsesOwnKey bool `protobuf:"varint,7,opt,name=uses_own_key,json=usesOwnKey,proto3" json:"uses_own_key,omitempty"`
+	// With `error`: another try follows. The cluster counts the try as a failure, which uses none of the job's attempts.
+	IsRetried bool `protobuf:"varint,8,opt,name=is_retried,json=isRetried,proto3" json:"is_retried,omitempty"`
+	// In the completion of a concurrent step: the place of its outcome, from 1, among those that the handler has got.
+	EndOrder      uint32 `protobuf:"varint,9,opt,name=end_order,json=endOrder,proto3" json:"end_order,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StepCall) Reset() {
 	*x = StepCall{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[13]
+	mi := &file_raftsched_v1_child_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1528,7 +1618,7 @@ func (x *StepCall) String() string {
 func (*StepCall) ProtoMessage() {}
 
 func (x *StepCall) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[13]
+	mi := &file_raftsched_v1_child_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1541,7 +1631,7 @@ func (x *StepCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCall.ProtoReflect.Descriptor instead.
 func (*StepCall) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{13}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *StepCall) GetExecutionId() uint64 {
@@ -1586,6 +1676,27 @@ func (x *StepCall) GetNested() bool {
 	return false
 }
 
+func (x *StepCall) GetUsesOwnKey() bool {
+	if x != nil {
+		return x.UsesOwnKey
+	}
+	return false
+}
+
+func (x *StepCall) GetIsRetried() bool {
+	if x != nil {
+		return x.IsRetried
+	}
+	return false
+}
+
+func (x *StepCall) GetEndOrder() uint32 {
+	if x != nil {
+		return x.EndOrder
+	}
+	return 0
+}
+
 type GetJournalRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	ExecutionId uint64                 `protobuf:"varint,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
@@ -1603,7 +1714,7 @@ type GetJournalRequest struct {
 
 func (x *GetJournalRequest) Reset() {
 	*x = GetJournalRequest{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[14]
+	mi := &file_raftsched_v1_child_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1615,7 +1726,7 @@ func (x *GetJournalRequest) String() string {
 func (*GetJournalRequest) ProtoMessage() {}
 
 func (x *GetJournalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[14]
+	mi := &file_raftsched_v1_child_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1628,7 +1739,7 @@ func (x *GetJournalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJournalRequest.ProtoReflect.Descriptor instead.
 func (*GetJournalRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{14}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GetJournalRequest) GetExecutionId() uint64 {
@@ -1686,7 +1797,7 @@ type GetJournalResponse struct {
 
 func (x *GetJournalResponse) Reset() {
 	*x = GetJournalResponse{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[15]
+	mi := &file_raftsched_v1_child_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1698,7 +1809,7 @@ func (x *GetJournalResponse) String() string {
 func (*GetJournalResponse) ProtoMessage() {}
 
 func (x *GetJournalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[15]
+	mi := &file_raftsched_v1_child_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1711,7 +1822,7 @@ func (x *GetJournalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJournalResponse.ProtoReflect.Descriptor instead.
 func (*GetJournalResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{15}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetJournalResponse) GetEntries() []*JournalEntry {
@@ -1755,7 +1866,7 @@ type PreviewReplayRequest struct {
 
 func (x *PreviewReplayRequest) Reset() {
 	*x = PreviewReplayRequest{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[16]
+	mi := &file_raftsched_v1_child_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1767,7 +1878,7 @@ func (x *PreviewReplayRequest) String() string {
 func (*PreviewReplayRequest) ProtoMessage() {}
 
 func (x *PreviewReplayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[16]
+	mi := &file_raftsched_v1_child_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1780,7 +1891,7 @@ func (x *PreviewReplayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewReplayRequest.ProtoReflect.Descriptor instead.
 func (*PreviewReplayRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{16}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PreviewReplayRequest) GetExecutionId() uint64 {
@@ -1822,7 +1933,7 @@ type PreviewReplayResponse struct {
 
 func (x *PreviewReplayResponse) Reset() {
 	*x = PreviewReplayResponse{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[17]
+	mi := &file_raftsched_v1_child_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1834,7 +1945,7 @@ func (x *PreviewReplayResponse) String() string {
 func (*PreviewReplayResponse) ProtoMessage() {}
 
 func (x *PreviewReplayResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[17]
+	mi := &file_raftsched_v1_child_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1847,7 +1958,7 @@ func (x *PreviewReplayResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewReplayResponse.ProtoReflect.Descriptor instead.
 func (*PreviewReplayResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{17}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PreviewReplayResponse) GetFinishedSteps() []string {
@@ -1913,7 +2024,7 @@ type AmendJournalRequest struct {
 
 func (x *AmendJournalRequest) Reset() {
 	*x = AmendJournalRequest{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[18]
+	mi := &file_raftsched_v1_child_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1925,7 +2036,7 @@ func (x *AmendJournalRequest) String() string {
 func (*AmendJournalRequest) ProtoMessage() {}
 
 func (x *AmendJournalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[18]
+	mi := &file_raftsched_v1_child_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1938,7 +2049,7 @@ func (x *AmendJournalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AmendJournalRequest.ProtoReflect.Descriptor instead.
 func (*AmendJournalRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{18}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AmendJournalRequest) GetExecutionId() uint64 {
@@ -2001,7 +2112,7 @@ type AmendJournalResponse struct {
 
 func (x *AmendJournalResponse) Reset() {
 	*x = AmendJournalResponse{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[19]
+	mi := &file_raftsched_v1_child_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2013,7 +2124,7 @@ func (x *AmendJournalResponse) String() string {
 func (*AmendJournalResponse) ProtoMessage() {}
 
 func (x *AmendJournalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[19]
+	mi := &file_raftsched_v1_child_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2026,7 +2137,7 @@ func (x *AmendJournalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AmendJournalResponse.ProtoReflect.Descriptor instead.
 func (*AmendJournalResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{19}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AmendJournalResponse) GetPatched() bool {
@@ -2062,7 +2173,7 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\x15SpawnChildrenResponse\x12\x14\n" +
 	"\x05spawn\x18\x01 \x01(\rR\x05spawn\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index\"\xe0\x02\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"\x8b\x03\n" +
 	"\x10CheckWaitRequest\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x1f\n" +
@@ -2075,8 +2186,12 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\atimeout\x18\b \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12#\n" +
 	"\rother_signals\x18\t \x03(\tR\fotherSignals\x12\x1b\n" +
 	"\x06strict\x18\n" +
-	" \x01(\bH\x00R\x06strict\x88\x01\x01B\t\n" +
-	"\a_strict\"\x97\x02\n" +
+	" \x01(\bH\x00R\x06strict\x88\x01\x01\x12)\n" +
+	"\x05sleep\x18\v \x01(\v2\x13.raftsched.v1.SleepR\x05sleepB\t\n" +
+	"\a_strict\"R\n" +
+	"\x05Sleep\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x125\n" +
+	"\bduration\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\bduration\"\x97\x02\n" +
 	"\x11CheckWaitResponse\x123\n" +
 	"\aoutcome\x18\x01 \x01(\x0e2\x19.raftsched.v1.WaitOutcomeR\aoutcome\x125\n" +
 	"\bchildren\x18\x02 \x01(\v2\x19.raftsched.v1.ChildCountsR\bchildren\x12\x14\n" +
@@ -2137,7 +2252,7 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\x11SignalJobResponse\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\x04R\x05jobId\x12\x18\n" +
 	"\aexisted\x18\x02 \x01(\bR\aexisted\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index\"\xf3\x06\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"\xbb\a\n" +
 	"\fJournalEntry\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\rR\bposition\x122\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x1e.raftsched.v1.JournalEntryTypeR\x04type\x12\x12\n" +
@@ -2166,12 +2281,14 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\bdeadline\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadline\x12\x16\n" +
 	"\x06signal\x18\x15 \x01(\tR\x06signal\x12#\n" +
 	"\rfailed_spawns\x18\x16 \x03(\rR\ffailedSpawns\x12\x16\n" +
-	"\x06nested\x18\x17 \x01(\bR\x06nested\"`\n" +
+	"\x06nested\x18\x17 \x01(\bR\x06nested\x12\x1b\n" +
+	"\tend_order\x18\x18 \x01(\rR\bendOrder\x12)\n" +
+	"\x05sleep\x18\x19 \x01(\v2\x13.raftsched.v1.SleepR\x05sleep\"`\n" +
 	"\tStepError\x12\x18\n" +
 	"\amessage\x18\x01 \x01(\tR\amessage\x12\x1f\n" +
 	"\verror_class\x18\x02 \x01(\tR\n" +
 	"errorClass\x12\x18\n" +
-	"\adetails\x18\x03 \x01(\fR\adetails\"\xcd\x01\n" +
+	"\adetails\x18\x03 \x01(\fR\adetails\"\xab\x02\n" +
 	"\bStepCall\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x16\n" +
 	"\x06repeat\x18\x02 \x01(\rR\x06repeat\x12\x1e\n" +
@@ -2181,7 +2298,12 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\x05error\x18\x04 \x01(\v2\x17.raftsched.v1.StepErrorR\x05error\x12\x1f\n" +
 	"\vresult_lost\x18\x05 \x01(\bR\n" +
 	"resultLost\x12\x16\n" +
-	"\x06nested\x18\x06 \x01(\bR\x06nested\"\xcd\x01\n" +
+	"\x06nested\x18\x06 \x01(\bR\x06nested\x12 \n" +
+	"\fuses_own_key\x18\a \x01(\bR\n" +
+	"usesOwnKey\x12\x1d\n" +
+	"\n" +
+	"is_retried\x18\b \x01(\bR\tisRetried\x12\x1b\n" +
+	"\tend_order\x18\t \x01(\rR\bendOrder\"\xcd\x01\n" +
 	"\x11GetJournalRequest\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x1b\n" +
@@ -2266,7 +2388,7 @@ func file_raftsched_v1_child_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_child_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_raftsched_v1_child_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_raftsched_v1_child_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_raftsched_v1_child_proto_goTypes = []any{
 	(WaitOutcome)(0),               // 0: raftsched.v1.WaitOutcome
 	(JournalEntryType)(0),          // 1: raftsched.v1.JournalEntryType
@@ -2274,86 +2396,90 @@ var file_raftsched_v1_child_proto_goTypes = []any{
 	(*SpawnChildrenRequest)(nil),   // 3: raftsched.v1.SpawnChildrenRequest
 	(*SpawnChildrenResponse)(nil),  // 4: raftsched.v1.SpawnChildrenResponse
 	(*CheckWaitRequest)(nil),       // 5: raftsched.v1.CheckWaitRequest
-	(*CheckWaitResponse)(nil),      // 6: raftsched.v1.CheckWaitResponse
-	(*CancelChildrenRequest)(nil),  // 7: raftsched.v1.CancelChildrenRequest
-	(*CancelChildrenResponse)(nil), // 8: raftsched.v1.CancelChildrenResponse
-	(*ListChildrenRequest)(nil),    // 9: raftsched.v1.ListChildrenRequest
-	(*ListChildrenResponse)(nil),   // 10: raftsched.v1.ListChildrenResponse
-	(*Child)(nil),                  // 11: raftsched.v1.Child
-	(*SignalJobRequest)(nil),       // 12: raftsched.v1.SignalJobRequest
-	(*SignalJobResponse)(nil),      // 13: raftsched.v1.SignalJobResponse
-	(*JournalEntry)(nil),           // 14: raftsched.v1.JournalEntry
-	(*StepError)(nil),              // 15: raftsched.v1.StepError
-	(*StepCall)(nil),               // 16: raftsched.v1.StepCall
-	(*GetJournalRequest)(nil),      // 17: raftsched.v1.GetJournalRequest
-	(*GetJournalResponse)(nil),     // 18: raftsched.v1.GetJournalResponse
-	(*PreviewReplayRequest)(nil),   // 19: raftsched.v1.PreviewReplayRequest
-	(*PreviewReplayResponse)(nil),  // 20: raftsched.v1.PreviewReplayResponse
-	(*AmendJournalRequest)(nil),    // 21: raftsched.v1.AmendJournalRequest
-	(*AmendJournalResponse)(nil),   // 22: raftsched.v1.AmendJournalResponse
-	(*Job)(nil),                    // 23: raftsched.v1.Job
-	(*durationpb.Duration)(nil),    // 24: google.protobuf.Duration
-	(*ChildCounts)(nil),            // 25: raftsched.v1.ChildCounts
-	(ResultEncoding)(0),            // 26: raftsched.v1.ResultEncoding
-	(*ReadOptions)(nil),            // 27: raftsched.v1.ReadOptions
-	(JobState)(0),                  // 28: raftsched.v1.JobState
-	(*timestamppb.Timestamp)(nil),  // 29: google.protobuf.Timestamp
-	(*JournalSummary)(nil),         // 30: raftsched.v1.JournalSummary
-	(*JobName)(nil),                // 31: raftsched.v1.JobName
+	(*Sleep)(nil),                  // 6: raftsched.v1.Sleep
+	(*CheckWaitResponse)(nil),      // 7: raftsched.v1.CheckWaitResponse
+	(*CancelChildrenRequest)(nil),  // 8: raftsched.v1.CancelChildrenRequest
+	(*CancelChildrenResponse)(nil), // 9: raftsched.v1.CancelChildrenResponse
+	(*ListChildrenRequest)(nil),    // 10: raftsched.v1.ListChildrenRequest
+	(*ListChildrenResponse)(nil),   // 11: raftsched.v1.ListChildrenResponse
+	(*Child)(nil),                  // 12: raftsched.v1.Child
+	(*SignalJobRequest)(nil),       // 13: raftsched.v1.SignalJobRequest
+	(*SignalJobResponse)(nil),      // 14: raftsched.v1.SignalJobResponse
+	(*JournalEntry)(nil),           // 15: raftsched.v1.JournalEntry
+	(*StepError)(nil),              // 16: raftsched.v1.StepError
+	(*StepCall)(nil),               // 17: raftsched.v1.StepCall
+	(*GetJournalRequest)(nil),      // 18: raftsched.v1.GetJournalRequest
+	(*GetJournalResponse)(nil),     // 19: raftsched.v1.GetJournalResponse
+	(*PreviewReplayRequest)(nil),   // 20: raftsched.v1.PreviewReplayRequest
+	(*PreviewReplayResponse)(nil),  // 21: raftsched.v1.PreviewReplayResponse
+	(*AmendJournalRequest)(nil),    // 22: raftsched.v1.AmendJournalRequest
+	(*AmendJournalResponse)(nil),   // 23: raftsched.v1.AmendJournalResponse
+	(*Job)(nil),                    // 24: raftsched.v1.Job
+	(*durationpb.Duration)(nil),    // 25: google.protobuf.Duration
+	(*ChildCounts)(nil),            // 26: raftsched.v1.ChildCounts
+	(ResultEncoding)(0),            // 27: raftsched.v1.ResultEncoding
+	(*ReadOptions)(nil),            // 28: raftsched.v1.ReadOptions
+	(JobState)(0),                  // 29: raftsched.v1.JobState
+	(*timestamppb.Timestamp)(nil),  // 30: google.protobuf.Timestamp
+	(*JournalSummary)(nil),         // 31: raftsched.v1.JournalSummary
+	(*JobName)(nil),                // 32: raftsched.v1.JobName
 }
 var file_raftsched_v1_child_proto_depIdxs = []int32{
-	23, // 0: raftsched.v1.SpawnChildrenRequest.jobs:type_name -> raftsched.v1.Job
-	24, // 1: raftsched.v1.CheckWaitRequest.timeout:type_name -> google.protobuf.Duration
-	0,  // 2: raftsched.v1.CheckWaitResponse.outcome:type_name -> raftsched.v1.WaitOutcome
-	25, // 3: raftsched.v1.CheckWaitResponse.children:type_name -> raftsched.v1.ChildCounts
-	26, // 4: raftsched.v1.CheckWaitResponse.encoding:type_name -> raftsched.v1.ResultEncoding
-	14, // 5: raftsched.v1.CheckWaitResponse.entry:type_name -> raftsched.v1.JournalEntry
-	27, // 6: raftsched.v1.ListChildrenRequest.read:type_name -> raftsched.v1.ReadOptions
-	11, // 7: raftsched.v1.ListChildrenResponse.children:type_name -> raftsched.v1.Child
-	25, // 8: raftsched.v1.ListChildrenResponse.counts:type_name -> raftsched.v1.ChildCounts
-	28, // 9: raftsched.v1.Child.state:type_name -> raftsched.v1.JobState
-	26, // 10: raftsched.v1.Child.encoding:type_name -> raftsched.v1.ResultEncoding
-	25, // 11: raftsched.v1.Child.children:type_name -> raftsched.v1.ChildCounts
-	29, // 12: raftsched.v1.Child.fire_time:type_name -> google.protobuf.Timestamp
-	29, // 13: raftsched.v1.Child.end_time:type_name -> google.protobuf.Timestamp
-	30, // 14: raftsched.v1.Child.journal:type_name -> raftsched.v1.JournalSummary
-	31, // 15: raftsched.v1.SignalJobRequest.name:type_name -> raftsched.v1.JobName
-	26, // 16: raftsched.v1.SignalJobRequest.encoding:type_name -> raftsched.v1.ResultEncoding
-	1,  // 17: raftsched.v1.JournalEntry.type:type_name -> raftsched.v1.JournalEntryType
-	2,  // 18: raftsched.v1.JournalEntry.outcome:type_name -> raftsched.v1.JournalOutcome
-	29, // 19: raftsched.v1.JournalEntry.start_time:type_name -> google.protobuf.Timestamp
-	29, // 20: raftsched.v1.JournalEntry.end_time:type_name -> google.protobuf.Timestamp
-	26, // 21: raftsched.v1.JournalEntry.encoding:type_name -> raftsched.v1.ResultEncoding
-	15, // 22: raftsched.v1.JournalEntry.error:type_name -> raftsched.v1.StepError
-	25, // 23: raftsched.v1.JournalEntry.children:type_name -> raftsched.v1.ChildCounts
-	11, // 24: raftsched.v1.JournalEntry.results:type_name -> raftsched.v1.Child
-	29, // 25: raftsched.v1.JournalEntry.deadline:type_name -> google.protobuf.Timestamp
-	15, // 26: raftsched.v1.StepCall.error:type_name -> raftsched.v1.StepError
-	27, // 27: raftsched.v1.GetJournalRequest.read:type_name -> raftsched.v1.ReadOptions
-	14, // 28: raftsched.v1.GetJournalResponse.entries:type_name -> raftsched.v1.JournalEntry
-	30, // 29: raftsched.v1.GetJournalResponse.summary:type_name -> raftsched.v1.JournalSummary
-	27, // 30: raftsched.v1.PreviewReplayRequest.read:type_name -> raftsched.v1.ReadOptions
-	3,  // 31: raftsched.v1.ChildService.SpawnChildren:input_type -> raftsched.v1.SpawnChildrenRequest
-	5,  // 32: raftsched.v1.ChildService.CheckWait:input_type -> raftsched.v1.CheckWaitRequest
-	7,  // 33: raftsched.v1.ChildService.CancelChildren:input_type -> raftsched.v1.CancelChildrenRequest
-	9,  // 34: raftsched.v1.ChildService.ListChildren:input_type -> raftsched.v1.ListChildrenRequest
-	12, // 35: raftsched.v1.ChildService.SignalJob:input_type -> raftsched.v1.SignalJobRequest
-	17, // 36: raftsched.v1.ChildService.GetJournal:input_type -> raftsched.v1.GetJournalRequest
-	21, // 37: raftsched.v1.ChildService.AmendJournal:input_type -> raftsched.v1.AmendJournalRequest
-	19, // 38: raftsched.v1.ChildService.PreviewReplay:input_type -> raftsched.v1.PreviewReplayRequest
-	4,  // 39: raftsched.v1.ChildService.SpawnChildren:output_type -> raftsched.v1.SpawnChildrenResponse
-	6,  // 40: raftsched.v1.ChildService.CheckWait:output_type -> raftsched.v1.CheckWaitResponse
-	8,  // 41: raftsched.v1.ChildService.CancelChildren:output_type -> raftsched.v1.CancelChildrenResponse
-	10, // 42: raftsched.v1.ChildService.ListChildren:output_type -> raftsched.v1.ListChildrenResponse
-	13, // 43: raftsched.v1.ChildService.SignalJob:output_type -> raftsched.v1.SignalJobResponse
-	18, // 44: raftsched.v1.ChildService.GetJournal:output_type -> raftsched.v1.GetJournalResponse
-	22, // 45: raftsched.v1.ChildService.AmendJournal:output_type -> raftsched.v1.AmendJournalResponse
-	20, // 46: raftsched.v1.ChildService.PreviewReplay:output_type -> raftsched.v1.PreviewReplayResponse
-	39, // [39:47] is the sub-list for method output_type
-	31, // [31:39] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	24, // 0: raftsched.v1.SpawnChildrenRequest.jobs:type_name -> raftsched.v1.Job
+	25, // 1: raftsched.v1.CheckWaitRequest.timeout:type_name -> google.protobuf.Duration
+	6,  // 2: raftsched.v1.CheckWaitRequest.sleep:type_name -> raftsched.v1.Sleep
+	25, // 3: raftsched.v1.Sleep.duration:type_name -> google.protobuf.Duration
+	0,  // 4: raftsched.v1.CheckWaitResponse.outcome:type_name -> raftsched.v1.WaitOutcome
+	26, // 5: raftsched.v1.CheckWaitResponse.children:type_name -> raftsched.v1.ChildCounts
+	27, // 6: raftsched.v1.CheckWaitResponse.encoding:type_name -> raftsched.v1.ResultEncoding
+	15, // 7: raftsched.v1.CheckWaitResponse.entry:type_name -> raftsched.v1.JournalEntry
+	28, // 8: raftsched.v1.ListChildrenRequest.read:type_name -> raftsched.v1.ReadOptions
+	12, // 9: raftsched.v1.ListChildrenResponse.children:type_name -> raftsched.v1.Child
+	26, // 10: raftsched.v1.ListChildrenResponse.counts:type_name -> raftsched.v1.ChildCounts
+	29, // 11: raftsched.v1.Child.state:type_name -> raftsched.v1.JobState
+	27, // 12: raftsched.v1.Child.encoding:type_name -> raftsched.v1.ResultEncoding
+	26, // 13: raftsched.v1.Child.children:type_name -> raftsched.v1.ChildCounts
+	30, // 14: raftsched.v1.Child.fire_time:type_name -> google.protobuf.Timestamp
+	30, // 15: raftsched.v1.Child.end_time:type_name -> google.protobuf.Timestamp
+	31, // 16: raftsched.v1.Child.journal:type_name -> raftsched.v1.JournalSummary
+	32, // 17: raftsched.v1.SignalJobRequest.name:type_name -> raftsched.v1.JobName
+	27, // 18: raftsched.v1.SignalJobRequest.encoding:type_name -> raftsched.v1.ResultEncoding
+	1,  // 19: raftsched.v1.JournalEntry.type:type_name -> raftsched.v1.JournalEntryType
+	2,  // 20: raftsched.v1.JournalEntry.outcome:type_name -> raftsched.v1.JournalOutcome
+	30, // 21: raftsched.v1.JournalEntry.start_time:type_name -> google.protobuf.Timestamp
+	30, // 22: raftsched.v1.JournalEntry.end_time:type_name -> google.protobuf.Timestamp
+	27, // 23: raftsched.v1.JournalEntry.encoding:type_name -> raftsched.v1.ResultEncoding
+	16, // 24: raftsched.v1.JournalEntry.error:type_name -> raftsched.v1.StepError
+	26, // 25: raftsched.v1.JournalEntry.children:type_name -> raftsched.v1.ChildCounts
+	12, // 26: raftsched.v1.JournalEntry.results:type_name -> raftsched.v1.Child
+	30, // 27: raftsched.v1.JournalEntry.deadline:type_name -> google.protobuf.Timestamp
+	6,  // 28: raftsched.v1.JournalEntry.sleep:type_name -> raftsched.v1.Sleep
+	16, // 29: raftsched.v1.StepCall.error:type_name -> raftsched.v1.StepError
+	28, // 30: raftsched.v1.GetJournalRequest.read:type_name -> raftsched.v1.ReadOptions
+	15, // 31: raftsched.v1.GetJournalResponse.entries:type_name -> raftsched.v1.JournalEntry
+	31, // 32: raftsched.v1.GetJournalResponse.summary:type_name -> raftsched.v1.JournalSummary
+	28, // 33: raftsched.v1.PreviewReplayRequest.read:type_name -> raftsched.v1.ReadOptions
+	3,  // 34: raftsched.v1.ChildService.SpawnChildren:input_type -> raftsched.v1.SpawnChildrenRequest
+	5,  // 35: raftsched.v1.ChildService.CheckWait:input_type -> raftsched.v1.CheckWaitRequest
+	8,  // 36: raftsched.v1.ChildService.CancelChildren:input_type -> raftsched.v1.CancelChildrenRequest
+	10, // 37: raftsched.v1.ChildService.ListChildren:input_type -> raftsched.v1.ListChildrenRequest
+	13, // 38: raftsched.v1.ChildService.SignalJob:input_type -> raftsched.v1.SignalJobRequest
+	18, // 39: raftsched.v1.ChildService.GetJournal:input_type -> raftsched.v1.GetJournalRequest
+	22, // 40: raftsched.v1.ChildService.AmendJournal:input_type -> raftsched.v1.AmendJournalRequest
+	20, // 41: raftsched.v1.ChildService.PreviewReplay:input_type -> raftsched.v1.PreviewReplayRequest
+	4,  // 42: raftsched.v1.ChildService.SpawnChildren:output_type -> raftsched.v1.SpawnChildrenResponse
+	7,  // 43: raftsched.v1.ChildService.CheckWait:output_type -> raftsched.v1.CheckWaitResponse
+	9,  // 44: raftsched.v1.ChildService.CancelChildren:output_type -> raftsched.v1.CancelChildrenResponse
+	11, // 45: raftsched.v1.ChildService.ListChildren:output_type -> raftsched.v1.ListChildrenResponse
+	14, // 46: raftsched.v1.ChildService.SignalJob:output_type -> raftsched.v1.SignalJobResponse
+	19, // 47: raftsched.v1.ChildService.GetJournal:output_type -> raftsched.v1.GetJournalResponse
+	23, // 48: raftsched.v1.ChildService.AmendJournal:output_type -> raftsched.v1.AmendJournalResponse
+	21, // 49: raftsched.v1.ChildService.PreviewReplay:output_type -> raftsched.v1.PreviewReplayResponse
+	42, // [42:50] is the sub-list for method output_type
+	34, // [34:42] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_child_proto_init() }
@@ -2364,14 +2490,14 @@ func file_raftsched_v1_child_proto_init() {
 	file_raftsched_v1_execution_proto_init()
 	file_raftsched_v1_job_proto_init()
 	file_raftsched_v1_child_proto_msgTypes[2].OneofWrappers = []any{}
-	file_raftsched_v1_child_proto_msgTypes[9].OneofWrappers = []any{}
+	file_raftsched_v1_child_proto_msgTypes[10].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_child_proto_rawDesc), len(file_raftsched_v1_child_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   20,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

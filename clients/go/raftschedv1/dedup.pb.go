@@ -236,11 +236,16 @@ type ClaimResponse struct {
 	Claimed bool                   `protobuf:"varint,1,opt,name=claimed,proto3" json:"claimed,omitempty"`
 	// Only if `claimed` is false. True if the key is completed and `result` is set; false if another attempt still owns
 	// the key.
-	Completed     bool                   `protobuf:"varint,2,opt,name=completed,proto3" json:"completed,omitempty"`
-	Result        []byte                 `protobuf:"bytes,3,opt,name=result,proto3" json:"result,omitempty"`
-	OwnerToken    uint64                 `protobuf:"fixed64,4,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
-	ExpireTime    *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
-	Index         uint64                 `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`
+	Completed  bool                   `protobuf:"varint,2,opt,name=completed,proto3" json:"completed,omitempty"`
+	Result     []byte                 `protobuf:"bytes,3,opt,name=result,proto3" json:"result,omitempty"`
+	OwnerToken uint64                 `protobuf:"fixed64,4,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
+	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	Index      uint64                 `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`
+	// For a step that was claimed with StepCall.uses_own_key: its idempotency key. If it is empty, the step has begun
+	// with the key of its run, and keeps that.
+	StepKey string `protobuf:"bytes,7,opt,name=step_key,json=stepKey,proto3" json:"step_key,omitempty"`
+	// For a step: a circuit breaker is open, so a failure of this try uses up none of the step's tries.
+	IsSpared      bool `protobuf:"varint,8,opt,name=is_spared,json=isSpared,proto3" json:"is_spared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -315,6 +320,20 @@ func (x *ClaimResponse) GetIndex() uint64 {
 		return x.Index
 	}
 	return 0
+}
+
+func (x *ClaimResponse) GetStepKey() string {
+	if x != nil {
+		return x.StepKey
+	}
+	return ""
+}
+
+func (x *ClaimResponse) GetIsSpared() bool {
+	if x != nil {
+		return x.IsSpared
+	}
+	return false
 }
 
 type CompleteRequest struct {
@@ -1507,7 +1526,7 @@ const file_raftsched_v1_dedup_proto_rawDesc = "" +
 	"\rrecords_start\x18\b \x01(\bR\frecordsStart\x12\x1b\n" +
 	"\tread_only\x18\t \x01(\bR\breadOnly\x12%\n" +
 	"\x0estarts_attempt\x18\n" +
-	" \x01(\bR\rstartsAttempt\"\xd3\x01\n" +
+	" \x01(\bR\rstartsAttempt\"\x8b\x02\n" +
 	"\rClaimResponse\x12\x18\n" +
 	"\aclaimed\x18\x01 \x01(\bR\aclaimed\x12\x1c\n" +
 	"\tcompleted\x18\x02 \x01(\bR\tcompleted\x12\x16\n" +
@@ -1516,7 +1535,9 @@ const file_raftsched_v1_dedup_proto_rawDesc = "" +
 	"ownerToken\x12;\n" +
 	"\vexpire_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x12\x14\n" +
-	"\x05index\x18\x06 \x01(\x04R\x05index\"\xc3\x01\n" +
+	"\x05index\x18\x06 \x01(\x04R\x05index\x12\x19\n" +
+	"\bstep_key\x18\a \x01(\tR\astepKey\x12\x1b\n" +
+	"\tis_spared\x18\b \x01(\bR\bisSpared\"\xc3\x01\n" +
 	"\x0fCompleteRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +

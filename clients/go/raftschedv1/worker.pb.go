@@ -1430,8 +1430,10 @@ type LeaseBatch struct {
 	AllowsStartClaims bool `protobuf:"varint,22,opt,name=allows_start_claims,json=allowsStartClaims,proto3" json:"allows_start_claims,omitempty"`
 	// Always true: a step's result may have 1 MiB.
 	AllowsLargeSteps bool `protobuf:"varint,23,opt,name=allows_large_steps,json=allowsLargeSteps,proto3" json:"allows_large_steps,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// True if the cluster understands StepCall.uses_own_key, is_retried and end_order, and CheckWaitRequest.sleep.
+	HasDetailedJournals bool `protobuf:"varint,24,opt,name=has_detailed_journals,json=hasDetailedJournals,proto3" json:"has_detailed_journals,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *LeaseBatch) Reset() {
@@ -1607,6 +1609,13 @@ func (x *LeaseBatch) GetAllowsStartClaims() bool {
 func (x *LeaseBatch) GetAllowsLargeSteps() bool {
 	if x != nil {
 		return x.AllowsLargeSteps
+	}
+	return false
+}
+
+func (x *LeaseBatch) GetHasDetailedJournals() bool {
+	if x != nil {
+		return x.HasDetailedJournals
 	}
 	return false
 }
@@ -1889,8 +1898,10 @@ type JobKind struct {
 	// handler running until this long after the last renewed heartbeat was sent.
 	AtMostOnceGraceMs uint64         `protobuf:"varint,8,opt,name=at_most_once_grace_ms,json=atMostOnceGraceMs,proto3" json:"at_most_once_grace_ms,omitempty"`
 	Unnamed           *UnnamedLimits `protobuf:"bytes,9,opt,name=unnamed,proto3" json:"unnamed,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The job's policy with all its parts, by which a worker retries the steps that have none of their own.
+	Retry         *RetryPolicy `protobuf:"bytes,10,opt,name=retry,proto3" json:"retry,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobKind) Reset() {
@@ -1982,6 +1993,13 @@ func (x *JobKind) GetAtMostOnceGraceMs() uint64 {
 func (x *JobKind) GetUnnamed() *UnnamedLimits {
 	if x != nil {
 		return x.Unnamed
+	}
+	return nil
+}
+
+func (x *JobKind) GetRetry() *RetryPolicy {
+	if x != nil {
+		return x.Retry
 	}
 	return nil
 }
@@ -3645,7 +3663,7 @@ var File_raftsched_v1_worker_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\n" +
-	"\x19raftsched/v1/worker.proto\x12\fraftsched.v1\x1a\x1craftsched/v1/execution.proto\"\xce\x06\n" +
+	"\x19raftsched/v1/worker.proto\x12\fraftsched.v1\x1a\x1craftsched/v1/execution.proto\x1a\x16raftsched/v1/job.proto\"\xce\x06\n" +
 	"\rWorkerMessage\x12+\n" +
 	"\x05hello\x18\x01 \x01(\v2\x13.raftsched.v1.HelloH\x00R\x05hello\x12.\n" +
 	"\x06credit\x18\x02 \x01(\v2\x14.raftsched.v1.CreditH\x00R\x06credit\x121\n" +
@@ -3732,7 +3750,7 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\n" +
 	"pool_total\x18\x05 \x01(\x04R\tpoolTotal\x12#\n" +
 	"\rpool_prefetch\x18\x06 \x01(\rR\fpoolPrefetchB\b\n" +
-	"\x06_slots\"\x92\b\n" +
+	"\x06_slots\"\xc6\b\n" +
 	"\n" +
 	"LeaseBatch\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12#\n" +
@@ -3757,7 +3775,8 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\tis_pooled\x18\x14 \x01(\bR\bisPooled\x12*\n" +
 	"\x11keeps_long_output\x18\x15 \x01(\bR\x0fkeepsLongOutput\x12.\n" +
 	"\x13allows_start_claims\x18\x16 \x01(\bR\x11allowsStartClaims\x12,\n" +
-	"\x12allows_large_steps\x18\x17 \x01(\bR\x10allowsLargeSteps\x1aY\n" +
+	"\x12allows_large_steps\x18\x17 \x01(\bR\x10allowsLargeSteps\x122\n" +
+	"\x15has_detailed_journals\x18\x18 \x01(\bR\x13hasDetailedJournals\x1aY\n" +
 	"\rProgressEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x122\n" +
 	"\x05value\x18\x02 \x01(\v2\x1c.raftsched.v1.ProgressReportR\x05value:\x028\x01\x1aA\n" +
@@ -3786,7 +3805,7 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x05state\x18\x04 \x01(\x0e2\x1b.raftsched.v1.UpstreamStateR\x05state\x12\x14\n" +
 	"\x05error\x18\x05 \x01(\tR\x05error\x12\x1f\n" +
 	"\verror_class\x18\x06 \x01(\tR\n" +
-	"errorClass\"\xc4\x02\n" +
+	"errorClass\"\xf5\x02\n" +
 	"\aJobKind\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
 	"\ahandler\x18\x02 \x01(\tR\ahandler\x12\x14\n" +
@@ -3796,7 +3815,9 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x0erun_timeout_ms\x18\x06 \x01(\x04R\frunTimeoutMs\x12!\n" +
 	"\fmax_attempts\x18\a \x01(\rR\vmaxAttempts\x120\n" +
 	"\x15at_most_once_grace_ms\x18\b \x01(\x04R\x11atMostOnceGraceMs\x125\n" +
-	"\aunnamed\x18\t \x01(\v2\x1b.raftsched.v1.UnnamedLimitsR\aunnamed\"\xa7\x01\n" +
+	"\aunnamed\x18\t \x01(\v2\x1b.raftsched.v1.UnnamedLimitsR\aunnamed\x12/\n" +
+	"\x05retry\x18\n" +
+	" \x01(\v2\x19.raftsched.v1.RetryPolicyR\x05retry\"\xa7\x01\n" +
 	"\rUnnamedLimits\x12 \n" +
 	"\fat_most_once\x18\x01 \x01(\bR\n" +
 	"atMostOnce\x12!\n" +
@@ -4010,7 +4031,8 @@ var file_raftsched_v1_worker_proto_goTypes = []any{
 	(*SessionLost)(nil),       // 41: raftsched.v1.SessionLost
 	nil,                       // 42: raftsched.v1.LeaseBatch.ProgressEntry
 	nil,                       // 43: raftsched.v1.LeaseBatch.JournalEntriesEntry
-	(ResultEncoding)(0),       // 44: raftsched.v1.ResultEncoding
+	(*RetryPolicy)(nil),       // 44: raftsched.v1.RetryPolicy
+	(ResultEncoding)(0),       // 45: raftsched.v1.ResultEncoding
 }
 var file_raftsched_v1_worker_proto_depIdxs = []int32{
 	9,  // 0: raftsched.v1.WorkerMessage.hello:type_name -> raftsched.v1.Hello
@@ -4051,29 +4073,30 @@ var file_raftsched_v1_worker_proto_depIdxs = []int32{
 	17, // 35: raftsched.v1.Upstreams.others:type_name -> raftsched.v1.UpstreamExecution
 	0,  // 36: raftsched.v1.UpstreamExecution.state:type_name -> raftsched.v1.UpstreamState
 	19, // 37: raftsched.v1.JobKind.unnamed:type_name -> raftsched.v1.UnnamedLimits
-	20, // 38: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
-	23, // 39: raftsched.v1.ClaimStarts.claims:type_name -> raftsched.v1.StartClaim
-	20, // 40: raftsched.v1.ClaimStarts.after:type_name -> raftsched.v1.LeasedExecutions
-	20, // 41: raftsched.v1.Renewed.unlisted:type_name -> raftsched.v1.LeasedExecutions
-	28, // 42: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
-	31, // 43: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
-	44, // 44: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
-	30, // 45: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
-	31, // 46: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
-	34, // 47: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
-	1,  // 48: raftsched.v1.Note.output_kind:type_name -> raftsched.v1.OutputKind
-	20, // 49: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
-	24, // 50: raftsched.v1.Confirm.starts:type_name -> raftsched.v1.StartOutcome
-	2,  // 51: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
-	20, // 52: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
-	34, // 53: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
-	3,  // 54: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
-	4,  // 55: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
-	55, // [55:56] is the sub-list for method output_type
-	54, // [54:55] is the sub-list for method input_type
-	54, // [54:54] is the sub-list for extension type_name
-	54, // [54:54] is the sub-list for extension extendee
-	0,  // [0:54] is the sub-list for field type_name
+	44, // 38: raftsched.v1.JobKind.retry:type_name -> raftsched.v1.RetryPolicy
+	20, // 39: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
+	23, // 40: raftsched.v1.ClaimStarts.claims:type_name -> raftsched.v1.StartClaim
+	20, // 41: raftsched.v1.ClaimStarts.after:type_name -> raftsched.v1.LeasedExecutions
+	20, // 42: raftsched.v1.Renewed.unlisted:type_name -> raftsched.v1.LeasedExecutions
+	28, // 43: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
+	31, // 44: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
+	45, // 45: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
+	30, // 46: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
+	31, // 47: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
+	34, // 48: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
+	1,  // 49: raftsched.v1.Note.output_kind:type_name -> raftsched.v1.OutputKind
+	20, // 50: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
+	24, // 51: raftsched.v1.Confirm.starts:type_name -> raftsched.v1.StartOutcome
+	2,  // 52: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
+	20, // 53: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
+	34, // 54: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
+	3,  // 55: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
+	4,  // 56: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
+	56, // [56:57] is the sub-list for method output_type
+	55, // [55:56] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_worker_proto_init() }
@@ -4082,6 +4105,7 @@ func file_raftsched_v1_worker_proto_init() {
 		return
 	}
 	file_raftsched_v1_execution_proto_init()
+	file_raftsched_v1_job_proto_init()
 	file_raftsched_v1_worker_proto_msgTypes[0].OneofWrappers = []any{
 		(*WorkerMessage_Hello)(nil),
 		(*WorkerMessage_Credit)(nil),

@@ -84,7 +84,7 @@ class SpawnChildrenResponse(_message.Message):
     def __init__(self, spawn: _Optional[int] = ..., count: _Optional[int] = ..., index: _Optional[int] = ...) -> None: ...
 
 class CheckWaitRequest(_message.Message):
-    __slots__ = ("execution_id", "token", "after_spawn", "through_spawn", "fail_fast", "signal", "repeat", "timeout", "other_signals", "strict")
+    __slots__ = ("execution_id", "token", "after_spawn", "through_spawn", "fail_fast", "signal", "repeat", "timeout", "other_signals", "strict", "sleep")
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     AFTER_SPAWN_FIELD_NUMBER: _ClassVar[int]
@@ -95,6 +95,7 @@ class CheckWaitRequest(_message.Message):
     TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     OTHER_SIGNALS_FIELD_NUMBER: _ClassVar[int]
     STRICT_FIELD_NUMBER: _ClassVar[int]
+    SLEEP_FIELD_NUMBER: _ClassVar[int]
     execution_id: int
     token: int
     after_spawn: int
@@ -105,7 +106,16 @@ class CheckWaitRequest(_message.Message):
     timeout: _duration_pb2.Duration
     other_signals: _containers.RepeatedScalarFieldContainer[str]
     strict: bool
-    def __init__(self, execution_id: _Optional[int] = ..., token: _Optional[int] = ..., after_spawn: _Optional[int] = ..., through_spawn: _Optional[int] = ..., fail_fast: bool = ..., signal: _Optional[str] = ..., repeat: _Optional[int] = ..., timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., other_signals: _Optional[_Iterable[str]] = ..., strict: bool = ...) -> None: ...
+    sleep: Sleep
+    def __init__(self, execution_id: _Optional[int] = ..., token: _Optional[int] = ..., after_spawn: _Optional[int] = ..., through_spawn: _Optional[int] = ..., fail_fast: bool = ..., signal: _Optional[str] = ..., repeat: _Optional[int] = ..., timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., other_signals: _Optional[_Iterable[str]] = ..., strict: bool = ..., sleep: _Optional[_Union[Sleep, _Mapping]] = ...) -> None: ...
+
+class Sleep(_message.Message):
+    __slots__ = ("name", "duration")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    DURATION_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    duration: _duration_pb2.Duration
+    def __init__(self, name: _Optional[str] = ..., duration: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class CheckWaitResponse(_message.Message):
     __slots__ = ("outcome", "children", "value", "encoding", "index", "entry")
@@ -234,7 +244,7 @@ class SignalJobResponse(_message.Message):
     def __init__(self, job_id: _Optional[int] = ..., existed: bool = ..., index: _Optional[int] = ...) -> None: ...
 
 class JournalEntry(_message.Message):
-    __slots__ = ("position", "type", "name", "repeat", "outcome", "handled", "concurrent", "start_time", "end_time", "value", "encoding", "error", "spawn", "children", "results", "after_spawn", "through_spawn", "fail_fast", "signals", "deadline", "signal", "failed_spawns", "nested")
+    __slots__ = ("position", "type", "name", "repeat", "outcome", "handled", "concurrent", "start_time", "end_time", "value", "encoding", "error", "spawn", "children", "results", "after_spawn", "through_spawn", "fail_fast", "signals", "deadline", "signal", "failed_spawns", "nested", "end_order", "sleep")
     POSITION_FIELD_NUMBER: _ClassVar[int]
     TYPE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -258,6 +268,8 @@ class JournalEntry(_message.Message):
     SIGNAL_FIELD_NUMBER: _ClassVar[int]
     FAILED_SPAWNS_FIELD_NUMBER: _ClassVar[int]
     NESTED_FIELD_NUMBER: _ClassVar[int]
+    END_ORDER_FIELD_NUMBER: _ClassVar[int]
+    SLEEP_FIELD_NUMBER: _ClassVar[int]
     position: int
     type: JournalEntryType
     name: str
@@ -281,7 +293,9 @@ class JournalEntry(_message.Message):
     signal: str
     failed_spawns: _containers.RepeatedScalarFieldContainer[int]
     nested: bool
-    def __init__(self, position: _Optional[int] = ..., type: _Optional[_Union[JournalEntryType, str]] = ..., name: _Optional[str] = ..., repeat: _Optional[int] = ..., outcome: _Optional[_Union[JournalOutcome, str]] = ..., handled: bool = ..., concurrent: bool = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., value: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., error: _Optional[_Union[StepError, _Mapping]] = ..., spawn: _Optional[int] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., results: _Optional[_Iterable[_Union[Child, _Mapping]]] = ..., after_spawn: _Optional[int] = ..., through_spawn: _Optional[int] = ..., fail_fast: bool = ..., signals: _Optional[_Iterable[str]] = ..., deadline: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., signal: _Optional[str] = ..., failed_spawns: _Optional[_Iterable[int]] = ..., nested: bool = ...) -> None: ...
+    end_order: int
+    sleep: Sleep
+    def __init__(self, position: _Optional[int] = ..., type: _Optional[_Union[JournalEntryType, str]] = ..., name: _Optional[str] = ..., repeat: _Optional[int] = ..., outcome: _Optional[_Union[JournalOutcome, str]] = ..., handled: bool = ..., concurrent: bool = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., value: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., error: _Optional[_Union[StepError, _Mapping]] = ..., spawn: _Optional[int] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., results: _Optional[_Iterable[_Union[Child, _Mapping]]] = ..., after_spawn: _Optional[int] = ..., through_spawn: _Optional[int] = ..., fail_fast: bool = ..., signals: _Optional[_Iterable[str]] = ..., deadline: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., signal: _Optional[str] = ..., failed_spawns: _Optional[_Iterable[int]] = ..., nested: bool = ..., end_order: _Optional[int] = ..., sleep: _Optional[_Union[Sleep, _Mapping]] = ...) -> None: ...
 
 class StepError(_message.Message):
     __slots__ = ("message", "error_class", "details")
@@ -294,20 +308,26 @@ class StepError(_message.Message):
     def __init__(self, message: _Optional[str] = ..., error_class: _Optional[str] = ..., details: _Optional[bytes] = ...) -> None: ...
 
 class StepCall(_message.Message):
-    __slots__ = ("execution_id", "repeat", "concurrent", "error", "result_lost", "nested")
+    __slots__ = ("execution_id", "repeat", "concurrent", "error", "result_lost", "nested", "uses_own_key", "is_retried", "end_order")
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     REPEAT_FIELD_NUMBER: _ClassVar[int]
     CONCURRENT_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     RESULT_LOST_FIELD_NUMBER: _ClassVar[int]
     NESTED_FIELD_NUMBER: _ClassVar[int]
+    USES_OWN_KEY_FIELD_NUMBER: _ClassVar[int]
+    IS_RETRIED_FIELD_NUMBER: _ClassVar[int]
+    END_ORDER_FIELD_NUMBER: _ClassVar[int]
     execution_id: int
     repeat: int
     concurrent: bool
     error: StepError
     result_lost: bool
     nested: bool
-    def __init__(self, execution_id: _Optional[int] = ..., repeat: _Optional[int] = ..., concurrent: bool = ..., error: _Optional[_Union[StepError, _Mapping]] = ..., result_lost: bool = ..., nested: bool = ...) -> None: ...
+    uses_own_key: bool
+    is_retried: bool
+    end_order: int
+    def __init__(self, execution_id: _Optional[int] = ..., repeat: _Optional[int] = ..., concurrent: bool = ..., error: _Optional[_Union[StepError, _Mapping]] = ..., result_lost: bool = ..., nested: bool = ..., uses_own_key: bool = ..., is_retried: bool = ..., end_order: _Optional[int] = ...) -> None: ...
 
 class GetJournalRequest(_message.Message):
     __slots__ = ("execution_id", "token", "page_size", "page_token", "read", "start")

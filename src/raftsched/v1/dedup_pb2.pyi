@@ -54,20 +54,24 @@ class ClaimRequest(_message.Message):
     def __init__(self, namespace: _Optional[str] = ..., key: _Optional[str] = ..., token: _Optional[int] = ..., keep: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., execution_id: _Optional[int] = ..., keep_while_unfinished: bool = ..., step: _Optional[_Union[_child_pb2.StepCall, _Mapping]] = ..., records_start: bool = ..., read_only: bool = ..., starts_attempt: bool = ...) -> None: ...
 
 class ClaimResponse(_message.Message):
-    __slots__ = ("claimed", "completed", "result", "owner_token", "expire_time", "index")
+    __slots__ = ("claimed", "completed", "result", "owner_token", "expire_time", "index", "step_key", "is_spared")
     CLAIMED_FIELD_NUMBER: _ClassVar[int]
     COMPLETED_FIELD_NUMBER: _ClassVar[int]
     RESULT_FIELD_NUMBER: _ClassVar[int]
     OWNER_TOKEN_FIELD_NUMBER: _ClassVar[int]
     EXPIRE_TIME_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    STEP_KEY_FIELD_NUMBER: _ClassVar[int]
+    IS_SPARED_FIELD_NUMBER: _ClassVar[int]
     claimed: bool
     completed: bool
     result: bytes
     owner_token: int
     expire_time: _timestamp_pb2.Timestamp
     index: int
-    def __init__(self, claimed: bool = ..., completed: bool = ..., result: _Optional[bytes] = ..., owner_token: _Optional[int] = ..., expire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
+    step_key: str
+    is_spared: bool
+    def __init__(self, claimed: bool = ..., completed: bool = ..., result: _Optional[bytes] = ..., owner_token: _Optional[int] = ..., expire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., index: _Optional[int] = ..., step_key: _Optional[str] = ..., is_spared: bool = ...) -> None: ...
 
 class CompleteRequest(_message.Message):
     __slots__ = ("namespace", "key", "token", "result", "step", "put")

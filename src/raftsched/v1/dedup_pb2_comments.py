@@ -17,6 +17,8 @@ COMMENTS = {
     'raftsched.v1.ClaimRequest.read_only': 'Only reads the key, linearizably and without a lease: `completed` says whether it is completed and unexpired. Set no other field but `namespace` and `key`. The keys of steps are refused.',
     'raftsched.v1.ClaimRequest.starts_attempt': 'Claims the start of the attempt itself, which a worker must do before it calls the handler of a job with `at_most_once`. The execution is RUNNING afterwards, and `claimed` is true, also if the claim is repeated. Set no other field but `namespace`, `execution_id` and `token`.',
     'raftsched.v1.ClaimResponse.completed': 'Only if `claimed` is false. True if the key is completed and `result` is set; false if another attempt still owns the key.',
+    'raftsched.v1.ClaimResponse.step_key': 'For a step that was claimed with StepCall.uses_own_key: its idempotency key. If it is empty, the step has begun with the key of its run, and keeps that.',
+    'raftsched.v1.ClaimResponse.is_spared': "For a step: a circuit breaker is open, so a failure of this try uses up none of the step's tries.",
     'raftsched.v1.CompleteRequest.result': 'Up to 64 KiB, or 1 MiB if `step` is set.',
     'raftsched.v1.CompleteRequest.step': 'Set exactly if the claim has set it.',
     'raftsched.v1.CompleteRequest.put': 'Stores the key as completed without a claim, and replaces what was there. If an attempt has claimed the key, its completion succeeds and changes nothing. Excludes `token` and `step`. The keys of steps and of recorded starts are refused.',

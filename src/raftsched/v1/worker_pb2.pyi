@@ -1,4 +1,5 @@
 from raftsched.v1 import execution_pb2 as _execution_pb2
+from raftsched.v1 import job_pb2 as _job_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
@@ -215,7 +216,7 @@ class Credit(_message.Message):
     def __init__(self, total: _Optional[int] = ..., withdraw: bool = ..., prefetch: _Optional[int] = ..., slots: _Optional[int] = ..., pool_total: _Optional[int] = ..., pool_prefetch: _Optional[int] = ...) -> None: ...
 
 class LeaseBatch(_message.Message):
-    __slots__ = ("token", "execution_ids", "job_ids", "scheduled_for_ms", "attempts", "kinds", "kind_indexes", "payloads", "upstreams", "wants_receipt", "traces", "progress", "known_kinds", "tenants", "has_journals", "journal_entries", "allows_large_results", "is_pooled", "keeps_long_output", "allows_start_claims", "allows_large_steps")
+    __slots__ = ("token", "execution_ids", "job_ids", "scheduled_for_ms", "attempts", "kinds", "kind_indexes", "payloads", "upstreams", "wants_receipt", "traces", "progress", "known_kinds", "tenants", "has_journals", "journal_entries", "allows_large_results", "is_pooled", "keeps_long_output", "allows_start_claims", "allows_large_steps", "has_detailed_journals")
     class ProgressEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -251,6 +252,7 @@ class LeaseBatch(_message.Message):
     KEEPS_LONG_OUTPUT_FIELD_NUMBER: _ClassVar[int]
     ALLOWS_START_CLAIMS_FIELD_NUMBER: _ClassVar[int]
     ALLOWS_LARGE_STEPS_FIELD_NUMBER: _ClassVar[int]
+    HAS_DETAILED_JOURNALS_FIELD_NUMBER: _ClassVar[int]
     token: int
     execution_ids: _containers.RepeatedScalarFieldContainer[int]
     job_ids: _containers.RepeatedScalarFieldContainer[int]
@@ -272,7 +274,8 @@ class LeaseBatch(_message.Message):
     keeps_long_output: bool
     allows_start_claims: bool
     allows_large_steps: bool
-    def __init__(self, token: _Optional[int] = ..., execution_ids: _Optional[_Iterable[int]] = ..., job_ids: _Optional[_Iterable[int]] = ..., scheduled_for_ms: _Optional[_Iterable[int]] = ..., attempts: _Optional[_Iterable[int]] = ..., kinds: _Optional[_Iterable[_Union[JobKind, _Mapping]]] = ..., kind_indexes: _Optional[_Iterable[int]] = ..., payloads: _Optional[_Iterable[bytes]] = ..., upstreams: _Optional[_Iterable[_Union[Upstreams, _Mapping]]] = ..., wants_receipt: bool = ..., traces: _Optional[_Iterable[_Union[TraceContext, _Mapping]]] = ..., progress: _Optional[_Mapping[int, ProgressReport]] = ..., known_kinds: _Optional[int] = ..., tenants: _Optional[_Iterable[str]] = ..., has_journals: bool = ..., journal_entries: _Optional[_Mapping[int, int]] = ..., allows_large_results: bool = ..., is_pooled: bool = ..., keeps_long_output: bool = ..., allows_start_claims: bool = ..., allows_large_steps: bool = ...) -> None: ...
+    has_detailed_journals: bool
+    def __init__(self, token: _Optional[int] = ..., execution_ids: _Optional[_Iterable[int]] = ..., job_ids: _Optional[_Iterable[int]] = ..., scheduled_for_ms: _Optional[_Iterable[int]] = ..., attempts: _Optional[_Iterable[int]] = ..., kinds: _Optional[_Iterable[_Union[JobKind, _Mapping]]] = ..., kind_indexes: _Optional[_Iterable[int]] = ..., payloads: _Optional[_Iterable[bytes]] = ..., upstreams: _Optional[_Iterable[_Union[Upstreams, _Mapping]]] = ..., wants_receipt: bool = ..., traces: _Optional[_Iterable[_Union[TraceContext, _Mapping]]] = ..., progress: _Optional[_Mapping[int, ProgressReport]] = ..., known_kinds: _Optional[int] = ..., tenants: _Optional[_Iterable[str]] = ..., has_journals: bool = ..., journal_entries: _Optional[_Mapping[int, int]] = ..., allows_large_results: bool = ..., is_pooled: bool = ..., keeps_long_output: bool = ..., allows_start_claims: bool = ..., allows_large_steps: bool = ..., has_detailed_journals: bool = ...) -> None: ...
 
 class TraceContext(_message.Message):
     __slots__ = ("execution_ids", "traceparent", "tracestate", "is_link")
@@ -319,7 +322,7 @@ class UpstreamExecution(_message.Message):
     def __init__(self, node: _Optional[str] = ..., job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., state: _Optional[_Union[UpstreamState, str]] = ..., error: _Optional[str] = ..., error_class: _Optional[str] = ...) -> None: ...
 
 class JobKind(_message.Message):
-    __slots__ = ("namespace", "handler", "queue", "content_type", "tenant", "run_timeout_ms", "max_attempts", "at_most_once_grace_ms", "unnamed")
+    __slots__ = ("namespace", "handler", "queue", "content_type", "tenant", "run_timeout_ms", "max_attempts", "at_most_once_grace_ms", "unnamed", "retry")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     HANDLER_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
@@ -329,6 +332,7 @@ class JobKind(_message.Message):
     MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
     AT_MOST_ONCE_GRACE_MS_FIELD_NUMBER: _ClassVar[int]
     UNNAMED_FIELD_NUMBER: _ClassVar[int]
+    RETRY_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     handler: str
     queue: str
@@ -338,7 +342,8 @@ class JobKind(_message.Message):
     max_attempts: int
     at_most_once_grace_ms: int
     unnamed: UnnamedLimits
-    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., content_type: _Optional[str] = ..., tenant: _Optional[str] = ..., run_timeout_ms: _Optional[int] = ..., max_attempts: _Optional[int] = ..., at_most_once_grace_ms: _Optional[int] = ..., unnamed: _Optional[_Union[UnnamedLimits, _Mapping]] = ...) -> None: ...
+    retry: _job_pb2.RetryPolicy
+    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., content_type: _Optional[str] = ..., tenant: _Optional[str] = ..., run_timeout_ms: _Optional[int] = ..., max_attempts: _Optional[int] = ..., at_most_once_grace_ms: _Optional[int] = ..., unnamed: _Optional[_Union[UnnamedLimits, _Mapping]] = ..., retry: _Optional[_Union[_job_pb2.RetryPolicy, _Mapping]] = ...) -> None: ...
 
 class UnnamedLimits(_message.Message):
     __slots__ = ("at_most_once", "max_attempts", "non_retryable_errors", "run_timeout")
