@@ -731,7 +731,7 @@ class WorkerStream:
 
     def _on_leased(self, leased: Leased, *, is_pooled: bool = False) -> None:
         """Receives a granted lease on the core thread, and passes it to the event loop for sending."""
-        message, size_bytes = lease_message(leased, self._known_settings)
+        message, size_bytes = lease_message(leased, self._known_settings, self._core.machine.level)
         batch = message.lease_batch
         batch.is_pooled = is_pooled
         now_s = self._now_s()

@@ -301,7 +301,8 @@ class KeyClaimed(NamedTuple):
     """The result of claiming a dedup key, which a handler uses to avoid repeating a side effect.
 
     If `claimed` is true, the caller now owns the key. Otherwise another lease owns it, or the key is `completed`: an
-    owner has done the work and stored its `result`. `token` is the fencing token of the owner.
+    owner has done the work and stored its `result`. `token` is the fencing token of the owner. `is_spared` says that
+    an open circuit breaker covers a claimed step.
     """
 
     claimed: bool
@@ -309,6 +310,7 @@ class KeyClaimed(NamedTuple):
     result: bytes
     token: int
     expiry_ms: int
+    is_spared: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from raftsched.dispatch.ports import OnResult
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
 from raftsched.state.memory.ticks import SHORTEST_LOOKBACK, Lookback
@@ -45,6 +46,7 @@ class Views:
     """The state as the background loops see it."""
 
     applied_index: int = 1
+    level: int = levels.HIGHEST
     now_ms: int = 0
     rewind: RewindRow = field(default_factory=RewindRow)
     ready_by_queue: dict[str, int] = field(default_factory=dict)

@@ -8,7 +8,7 @@ from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.inputs import validate
 from raftsched.inputs.job_keys import refuse_key
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import levels, limits, sleeps
 from raftsched.model.errors import InvalidField
 from raftsched.state.rules.children.journal import check_amendment
 from raftsched.v1 import child_pb2, execution_pb2, job_pb2
@@ -110,7 +110,17 @@ def wait_command(request: child_pb2.CheckWaitRequest) -> command_pb2.Command:
         wait.strict = request.strict
     if request.HasField("timeout"):
         wait.timeout_ms = validate.duration_ms(request.timeout, "timeout", low_ms=0, high_ms=limits.WAIT_TIMEOUT_MAX_MS)
+    if request.HasField("sleep"):
+        _check_sleep(request)
+        wait.sleep.CopyFrom(request.sleep)
     return command_pb2.Command(check_wait=wait)
+
+
+def _check_sleep(request: child_pb2.CheckWaitRequest) -> None:
+    if request.signal != sleeps.SIGNAL:
+        raise InvalidField(f"is only for a wait for the signal {sleeps.SIGNAL}", field="sleep")
+    validate.check_text(request.sleep.name, limits.SLEEP_NAME_MAX_LENGTH, "sleep.name")
+    validate.duration_ms(request.sleep.duration, "sleep.duration", low_ms=0, high_ms=limits.WAIT_TIMEOUT_MAX_MS)
 
 
 def cancel_command(request: child_pb2.CancelChildrenRequest) -> command_pb2.Command:

@@ -18,6 +18,7 @@ from raftsched.model.recurrence import start_of
 from raftsched.model.schedule_words import expression_words
 from raftsched.model.sleeps import is_sleep
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.memory.profiles import retry_policy
 from raftsched.state.queries.executions import ExecutionRecord, SkippedRecord
 from raftsched.state.queries.jobs import JobRecord, ListedJob, WholeJob
 from raftsched.state.queries.occurrences import OccurrenceRecord
@@ -83,7 +84,7 @@ def _settings(serialized_profile: bytes) -> bytes:
         content_type=profile.content_type,
         queue=profile.queue,
         jitter_mode=_jitter_mode(profile),
-        retry=_retry_policy(profile),
+        retry=retry_policy(profile),
         retention=_retention(profile),
         concurrency_limit=profile.concurrency_limit,
         concurrency_rate_per_s=profile.concurrency_rate / 1000,
@@ -335,19 +336,6 @@ def _retention(profile: command_pb2.Profile) -> job_pb2.Retention | None:
         return None
     return job_pb2.Retention(
         max_age=optional_duration(profile.retention_age_ms), max_executions=profile.retention_executions
-    )
-
-
-def _retry_policy(profile: command_pb2.Profile) -> job_pb2.RetryPolicy:
-    return job_pb2.RetryPolicy(
-        max_attempts=profile.max_attempts,
-        initial_backoff=duration(profile.initial_backoff_ms),
-        max_backoff=duration(profile.max_backoff_ms),
-        multiplier=profile.multiplier,
-        jitter=profile.backoff_jitter,
-        backoff=cast("job_pb2.Backoff", profile.backoff or job_pb2.BACKOFF_EXPONENTIAL),
-        max_elapsed=optional_duration(profile.max_elapsed_ms),
-        non_retryable_errors=profile.non_retryable_errors,
     )
 
 

@@ -1696,7 +1696,7 @@ class SpawnChildren(_message.Message):
     def __init__(self, execution: _Optional[int] = ..., token: _Optional[int] = ..., key: _Optional[str] = ..., upload: _Optional[int] = ..., offset: _Optional[int] = ..., create: _Optional[_Union[CreateJobs, _Mapping]] = ..., last: bool = ..., concurrent: bool = ...) -> None: ...
 
 class CheckWait(_message.Message):
-    __slots__ = ("execution", "token", "after_spawn", "through_spawn", "fail_fast", "signal", "repeat", "timeout_ms", "other_signals", "strict")
+    __slots__ = ("execution", "token", "after_spawn", "through_spawn", "fail_fast", "signal", "repeat", "timeout_ms", "other_signals", "strict", "sleep")
     EXECUTION_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     AFTER_SPAWN_FIELD_NUMBER: _ClassVar[int]
@@ -1707,6 +1707,7 @@ class CheckWait(_message.Message):
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     OTHER_SIGNALS_FIELD_NUMBER: _ClassVar[int]
     STRICT_FIELD_NUMBER: _ClassVar[int]
+    SLEEP_FIELD_NUMBER: _ClassVar[int]
     execution: int
     token: int
     after_spawn: int
@@ -1717,7 +1718,8 @@ class CheckWait(_message.Message):
     timeout_ms: int
     other_signals: _containers.RepeatedScalarFieldContainer[str]
     strict: bool
-    def __init__(self, execution: _Optional[int] = ..., token: _Optional[int] = ..., after_spawn: _Optional[int] = ..., through_spawn: _Optional[int] = ..., fail_fast: bool = ..., signal: _Optional[str] = ..., repeat: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., other_signals: _Optional[_Iterable[str]] = ..., strict: bool = ...) -> None: ...
+    sleep: _child_pb2.Sleep
+    def __init__(self, execution: _Optional[int] = ..., token: _Optional[int] = ..., after_spawn: _Optional[int] = ..., through_spawn: _Optional[int] = ..., fail_fast: bool = ..., signal: _Optional[str] = ..., repeat: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., other_signals: _Optional[_Iterable[str]] = ..., strict: bool = ..., sleep: _Optional[_Union[_child_pb2.Sleep, _Mapping]] = ...) -> None: ...
 
 class CancelChildren(_message.Message):
     __slots__ = ("execution", "token", "spawn")

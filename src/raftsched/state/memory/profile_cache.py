@@ -172,7 +172,9 @@ class ProfileCache:
 def _encode_for_worker(serialized: bytes) -> bytes:
     message = command_pb2.Profile.FromString(serialized)
     settings = {name: getattr(message, name) for name in _WORKER_SETTINGS}
-    kind = worker_pb2.JobKind(**settings, at_most_once_grace_ms=profiles.grace_ms(message))
+    kind = worker_pb2.JobKind(
+        **settings, at_most_once_grace_ms=profiles.grace_ms(message), retry=profiles.retry_policy(message)
+    )
     if message.takes_task_limits:
         kind.unnamed.at_most_once = not message.at_most_once
         kind.unnamed.max_attempts = message.has_default_attempts

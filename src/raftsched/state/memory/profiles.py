@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, fields
 from functools import lru_cache
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from typing import Any
 
 from google.protobuf.message import DecodeError
@@ -23,6 +23,9 @@ _TRACKING = (job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_REPLACE)
 # A *source* is the namespace, queue and handler under which events are recorded. Equal sources share one object, which
 # makes comparing the sources of a batch fast.
 _source = lru_cache(maxsize=1_024)(Source)
+_RETRY_SETTINGS = attrgetter(
+    "max_attempts", "initial_backoff_ms", "max_backoff_ms", "multiplier", "backoff_jitter", "backoff", "max_elapsed_ms"
+)
 
 
 @dataclass(slots=True)
@@ -186,3 +189,33 @@ def _derive_settings(serialized: bytes) -> tuple[Any, ...]:
     }
     derived: tuple[Any, ...] = _DERIVED(rules)
     return derived
+
+
+def retry_policy(message: command_pb2.Profile) -> job_pb2.RetryPolicy:
+    """Returns a profile's retry policy with all its parts. Equal policies share the result, so do not change it."""
+    return _retry_policy(*_RETRY_SETTINGS(message), *message.non_retryable_errors)
+
+
+@lru_cache(maxsize=1_024)
+def _retry_policy(
+    attempts: int,
+    initial_ms: int,
+    max_ms: int,
+    multiplier: float,
+    jitter: float,
+    backoff: job_pb2.Backoff,
+    elapsed_ms: int,
+    *non_retryable: str,
+) -> job_pb2.RetryPolicy:
+    policy = job_pb2.RetryPolicy(
+        max_attempts=attempts,
+        multiplier=multiplier,
+        jitter=jitter,
+        backoff=backoff or job_pb2.BACKOFF_EXPONENTIAL,
+        non_retryable_errors=non_retryable,
+    )
+    policy.initial_backoff.FromMilliseconds(initial_ms)
+    policy.max_backoff.FromMilliseconds(max_ms)
+    if elapsed_ms:
+        policy.max_elapsed.FromMilliseconds(elapsed_ms)
+    return policy

@@ -5,12 +5,13 @@ newest entry of a name ever changes. A command may lack its `StepCall`. A failed
 """
 
 from raftsched.internal.v1.command_pb2 import ClaimKey, CompleteKey
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, JobStateForbids, KeyNotOwned
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import KeyClaimed
 from raftsched.state.rules.children import cancelling
 from raftsched.state.rules.children.journal import Run, go_past_failures
+from raftsched.state.rules.circuits import of_work
 from raftsched.store import keys, rows
 from raftsched.store.executions import families, journals
 from raftsched.store.executions.dedup_rows import DedupRow
@@ -61,7 +62,8 @@ def claim(context: ApplyContext, command: ClaimKey, unjournaled: DedupRow | None
         return KeyClaimed(False, True, stored.entry.value, stored.token, families.NEVER_MS)
     if cancelling.is_being_cancelled(context, command.execution, execution_row):
         raise JobStateForbids("The execution is being cancelled, so it cannot begin a step.")
-    granted = KeyClaimed(True, False, b"", command.token, families.NEVER_MS)
+    is_spared = bool(context.limits.circuits.breakers) and of_work.spares(context, execution_row)
+    granted = KeyClaimed(True, False, b"", command.token, families.NEVER_MS, is_spared)
     if stored and stored.token == command.token and call.repeat <= stored.entry.repeat:
         # The claim has arrived before.
         return granted
@@ -115,6 +117,8 @@ def complete(context: ApplyContext, command: CompleteKey) -> bool:
         return True
 
     entry.concurrent |= call.concurrent
+    if call.end_order and context.level >= levels.DETAILED_JOURNALS:
+        entry.end_order = call.end_order
     entry.end_time.FromMilliseconds(context.now_ms)
     if call.HasField("error"):
         entry.outcome = JOURNAL_OUTCOME_FAILED if is_failure else JOURNAL_OUTCOME_RESULT_LOST

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.journal_pb2 import StoredJournalEntry
-from raftsched.model import sleeps
+from raftsched.model import levels, sleeps
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import WaitChecked
@@ -62,7 +62,7 @@ def apply_check_wait(context: ApplyContext, command: command_pb2.CheckWait) -> W
     if stored is None or stored.token != run.token:
         go_past_failures(context, run.journal, run.token)
         _note_strictness(context, run, command)
-    stored = stored or _append(context, run, family, wait)
+    stored = stored or _append(context, run, family, wait, command)
     if stored.entry.outcome != JOURNAL_OUTCOME_TIMED_OUT:
         _decide(context, run, family, _with_first_deadline(context, family, wait, stored.entry), stored.entry)
     stored.token = run.token
@@ -78,7 +78,9 @@ def _note_strictness(context: ApplyContext, run: Run, command: command_pb2.Check
     journals.put(context.writer, run.journal)
 
 
-def _append(context: ApplyContext, run: Run, family: Family, wait: Wait) -> StoredJournalEntry:
+def _append(
+    context: ApplyContext, run: Run, family: Family, wait: Wait, command: command_pb2.CheckWait
+) -> StoredJournalEntry:
     # Only unjournaled_waits.py writes this row.
     unjournaled_timeout = families.own_key(family.id, families.TIMED_OUT) + wait.identity
     has_timed_out = context.writer.delete(context.tables.families, unjournaled_timeout)
@@ -91,6 +93,8 @@ def _append(context: ApplyContext, run: Run, family: Family, wait: Wait) -> Stor
         fail_fast=wait.fail_fast,
         signals=wait.signals,
     )
+    if command.HasField("sleep") and context.level >= levels.DETAILED_JOURNALS:
+        entry.sleep.CopyFrom(command.sleep)
     run.reset_attempts()
     return run.append(wait.identity, entry)
 

@@ -30,7 +30,7 @@ from raftsched.state.rules.executions.failures import Failure
 from raftsched.state.scheduler import scopes
 from raftsched.state.scheduler.limits import handler_slot, owner_of
 from raftsched.state.scheduler.scopes import Scope
-from raftsched.store import arrays
+from raftsched.store import arrays, rows
 from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.queues.circuit_rows import Circuit, source_of
@@ -71,6 +71,13 @@ def note_failures(
 def _is_spared(context: ApplyContext, profile: Profile, failure: Failure, were_open: Sequence[Circuit]) -> bool:
     breakers = (circuit for circuit in were_open if circuit.is_breaker)
     return not failure.permanent and any(context.is_spared(profile, breaker.opened_ms) for breaker in breakers)
+
+
+def spares(context: ApplyContext, execution_row: bytes) -> bool:
+    """Whether an open breaker would spare a retryable failure of this execution now."""
+    circuits, one = context.limits.circuits, context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+    slots = circuits.breakers.intersection(scopes.slots_over(one.queue, one.tenant, one.handler, one.namespace))
+    return any(context.is_spared(one, circuits.open[slot].opened_ms) for slot in slots)
 
 
 class _FailureCounter:
