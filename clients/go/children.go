@@ -26,7 +26,7 @@ const (
 // returns it.
 var ErrChildUnfinished = Permanent(errors.New("a child is unfinished: call Wait before reading the results"))
 
-// A ChildError is the error of [Children.Results], and of a strict handler's [Execution.Wait], for a child that has
+// A ChildError is the error of [Children.Results], and of [Execution.Wait], for a child that has
 // ended without success. Get it with [errors.As].
 type ChildError struct{ Child *pb.Child }
 
@@ -208,17 +208,13 @@ func (c *Children[Out]) Cancel(ctx context.Context) error {
 				return cancel.clusterError(err)
 			}
 		}
-		cancel.locked(func() {
-			cancel.journal.confirm(cancel.id)
-			cancel.failures.notice(spawn)
-		})
+		cancel.locked(func() { cancel.journal.confirm(cancel.id) })
 		return nil
 	})
 }
 
 func (c *Children[Out]) list(ctx context.Context, failedOnly bool) iter.Seq2[*pb.Child, error] {
 	return func(yield func(*pb.Child, error) bool) {
-		c.parent.locked(func() { c.parent.failures.notice(c.entry.Spawn) })
 		if len(c.entry.Results) < c.Len() {
 			c.parent.listChildren(ctx, c.entry.Spawn, failedOnly)(yield)
 			return

@@ -55,7 +55,6 @@ type Execution struct {
 	running runningContext
 	// hasEntries means that earlier runs have written to the journal.
 	hasEntries bool
-	strict     bool
 	// grace is the grace time of a run that starts at most once, and otherwise 0.
 	grace time.Duration
 }

@@ -24,8 +24,8 @@ const (
 	rolloutSnooze = 5 * time.Second
 )
 
-// ErrJournalMismatch means that a run of a strict handler has skipped a step, spawn or wait of the earlier runs. The
-// worker reports it whatever the handler returns. See [HandleStrict].
+// ErrJournalMismatch means that a run has skipped a step, spawn or wait of the earlier runs. The
+// worker reports it whatever the handler returns. See [EndEarly] and [Execution.Patched].
 var ErrJournalMismatch = WithClass(errors.New("the run has left its journal"), "raftsched.JournalMismatch")
 
 // flow holds the state of one run's steps, spawns, waits, cancels and patches; see docs/journal-protocol.md. The first
@@ -62,8 +62,6 @@ type flow struct {
 	pausing *call
 	// changed is signalled when working decreases, and when pausing is cleared.
 	changed sync.Cond
-	// nestedDone lists the nested steps that have succeeded, and are therefore in used.
-	nestedDone []*call
 	// The next wait for children covers the spawns with afterSpawn < number <= throughSpawn.
 	afterSpawn, throughSpawn uint32
 	// ended is the error that has ended the run. Further calls return it, and the worker reports it. It is set once.
@@ -71,9 +69,7 @@ type flow struct {
 	// over is closed when ended is set.
 	over chan struct{}
 	// returned is closed when the handler has returned. Goroutines that it has started may still be running.
-	returned chan struct{}
-	// hasLeft means that a handler which is not strict has left its journal, so the run is no longer compared.
-	hasLeft   bool
+	returned  chan struct{}
 	endsEarly bool
 }
 
@@ -86,9 +82,7 @@ type call struct {
 	// number is flow.begun just after the call's start. overlaps means that a step or spawn was in progress then.
 	number   uint32
 	overlaps bool
-	// nested means that a step's function or a spawn's sequence has made the call, on its own goroutine.
-	nested bool
-	// isLastTry means that a strict handler's step has failed, and its retry policy allows no further try.
+	// isLastTry means that the step has failed, and its retry policy allows no further try.
 	isLastTry bool
 }
 
@@ -232,8 +226,9 @@ func (f *flow) begin(id callID) (*call, error) {
 	switch entryType := id.entryType; {
 	case f.ended != nil:
 		return nil, f.ended
-	case entryType == cancelEntry && !f.e.strict:
-		// Only a strict handler would fail for a cancel that later runs skip.
+	case entryType == stepEntry && f.hasStepOrSpawn() && isInside((*call).perform, (*call).upload):
+		return nil, f.endLocked(Permanent(fmt.Errorf("the handler cannot call the step %q inside another step or a spawn, "+
+			"because a later run could skip it unnoticed: call it from the handler itself", id.name)))
 	case entryType != stepEntry && f.active[stepEntry] > 0:
 		return nil, invalid(entryNames[entryType], "is not allowed during a step, because later runs skip the step")
 	case f.active[waitEntry] > 0 || entryType == waitEntry && f.active[spawnEntry] > 0:
@@ -254,8 +249,7 @@ func (f *flow) begin(id callID) (*call, error) {
 		id.repeat++
 		f.repeats[first]++
 	}
-	overlaps := f.hasStepOrSpawn()
-	c := &call{f, id, f.journal.reach(id), f.begun, overlaps, overlaps && isInside((*call).perform, (*call).upload), false}
+	c := &call{flow: f, id: id, entry: f.journal.reach(id), number: f.begun, overlaps: f.hasStepOrSpawn()}
 	if _, found := recordedPause(c.entry); found {
 		f.pausing = c
 	}
@@ -281,7 +275,7 @@ func (c *call) hasOverlapped() bool {
 
 func (f *flow) compareSend(id callID) error {
 	return f.compare(func(since time.Time) *mismatch {
-		if left := f.journal.checkSend(id); left != nil || !f.e.strict {
+		if left := f.journal.checkSend(id); left != nil {
 			return left
 		}
 		return f.journal.checkPatches(id, since)
@@ -292,31 +286,16 @@ func (f *flow) compareSend(id callID) error {
 func (f *flow) compare(check func(since time.Time) *mismatch) error {
 	since := time.Now().Add(-rolloutTime)
 	var left *mismatch
-	f.locked(func() {
-		if !f.hasLeft {
-			left = check(since)
-			f.hasLeft = left != nil && !f.e.strict
-		}
-	})
+	f.locked(func() { left = check(since) })
 	if left == nil {
 		return nil
 	}
 	err := fmt.Errorf("%w: %s; read changing values in a step, guard new code with Patched, or return with EndEarly",
 		ErrJournalMismatch, left.text)
-	switch {
-	case !f.e.strict:
-		return f.warn(err.Error())
-	case left.patchedAt.After(since):
+	if left.patchedAt.After(since) {
 		return f.end(snooze(err, rolloutSnooze))
 	}
 	return f.end(Permanent(err))
-}
-
-func (f *flow) warn(text string) error {
-	e := f.e
-	e.client.logger.Warn("a strict handler would have failed", "handler", e.Handler, "job", e.JobID, "warning", text)
-	_, err := f.amend(context.WithoutCancel(e.ctx), &pb.AmendJournalRequest{Warning: e.client.config.tokens.mask(text)})
-	return err
 }
 
 // clusterError prepares the error of a call to the cluster for the handler. A call without an answer ends the run,
@@ -392,7 +371,7 @@ func (f *flow) conclude(err error) error {
 	f.locked(func() { failures, endsEarly = f.failures, f.endsEarly })
 	if err != nil {
 		var reopenedSteps []string
-		for _, request := range failures.unhandled(err, f.e.strict) {
+		for _, request := range failures.unhandled(err) {
 			reopenedSteps = append(reopenedSteps, request.UnhandledSteps...)
 			if _, unsent := f.amend(context.WithoutCancel(f.e.ctx), request); unsent != nil {
 				return fmt.Errorf("%w, after the handler returned: %v", unsent, err)
@@ -401,7 +380,7 @@ func (f *flow) conclude(err error) error {
 		if failures.comesFromLastTry(err, reopenedSteps) && !f.e.isSnooze(err) {
 			err = Permanent(err)
 		}
-		if step := failures.finalSource(err, reopenedSteps); step != "" && f.e.strict {
+		if step := failures.finalSource(err, reopenedSteps); step != "" {
 			err = f.finalError(err, step)
 		}
 		return cmp.Or(f.checkSnooze(err, reopenedSteps), err)
@@ -410,10 +389,6 @@ func (f *flow) conclude(err error) error {
 		if err = f.read(); err == nil {
 			err = f.compare(func(time.Time) *mismatch { return f.journal.checkReturn() })
 		}
-	}
-	if ignored := failures.ignored(); err == nil && len(ignored) > 0 {
-		err = f.warn(fmt.Sprintf("the handler has ignored the failed children of spawn %d; read Results or Failed, "+
-			"or wait with AllowFailures", ignored[0]))
 	}
 	return err
 }
@@ -452,10 +427,7 @@ func (f *flow) checkSnooze(err error, reopenedSteps []string) error {
 	}
 	text := fmt.Sprintf("the handler may snooze forever, because it has gone past the failure of %s, which every later "+
 		"run gets again; repeat that call in a loop with a wait, or snooze inside a step", failed)
-	if f.e.strict {
-		return f.end(Permanent(errors.New(text)))
-	}
-	return f.warn(text)
+	return f.end(Permanent(errors.New(text)))
 }
 
 func (e *Execution) isSnooze(err error) bool { return failureOf(err, e.client.config.tokens).Snooze }

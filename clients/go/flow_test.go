@@ -21,7 +21,7 @@ type liveFlow struct {
 	job    uint64
 }
 
-func startFlow(t *testing.T, strict bool, code func(context.Context, *liveFlow) error) *liveFlow {
+func startFlow(t *testing.T, code func(context.Context, *liveFlow) error) *liveFlow {
 	queue, hasFailed := strings.ToLower(rand.Text()), false
 	f := &liveFlow{t: t, caller: testClient(t), child: NewTask[string, string]("child", Queue(queue))}
 	w, ended := &Worker{Config: f.caller.config, Queues: []string{queue}, Concurrency: 1}, make(chan error)
@@ -35,7 +35,7 @@ func startFlow(t *testing.T, strict bool, code func(context.Context, *liveFlow) 
 		}
 		return payload, nil
 	})
-	register(w, "parent", strict, nil, func(ctx context.Context, e *Execution, _ any) (any, error) {
+	register(w, "parent", nil, func(ctx context.Context, e *Execution, _ any) (any, error) {
 		f.Execution = e
 		err := code(ctx, f)
 		return f.effects, err
@@ -79,7 +79,7 @@ func firstError(ctx context.Context, children *Children[string]) (err error) {
 
 func TestALaterRunCallsTheClusterOnlyToReadItsJournal(t *testing.T) {
 	isLast := false
-	startFlow(t, true, func(ctx context.Context, f *liveFlow) error {
+	startFlow(t, func(ctx context.Context, f *liveFlow) error {
 		equal(t, as[codeError](f.do("card", codeError{51})).Code, 51)
 		if isLast {
 			f.client = must(NewClient(f.caller.config))
@@ -106,31 +106,25 @@ func TestALaterRunCallsTheClusterOnlyToReadItsJournal(t *testing.T) {
 }
 
 func TestAReplayRepeatsAnUnhandledChild(t *testing.T) {
-	for _, strict := range []bool{true, false} {
-		f := startFlow(t, strict, func(ctx context.Context, f *liveFlow) error {
-			children := f.spawn("fail")
-			if err := f.Wait(ctx); err != nil {
-				return err
-			}
-			equal(t, strict && firstError(ctx, children) != nil, false)
-			return cmp.Or(f.do("next", nil), firstError(ctx, children))
-		})
-		f.replayAfter("raftsched.ChildFailed")
-		f.succeedsWith("next")
-	}
+	f := startFlow(t, func(ctx context.Context, f *liveFlow) error {
+		children := f.spawn("fail")
+		if err := f.Wait(ctx); err != nil {
+			return err
+		}
+		return cmp.Or(f.do("next", nil), firstError(ctx, children))
+	})
+	f.replayAfter("raftsched.ChildFailed")
+	f.succeedsWith("next")
 }
 
-func TestAnIgnoredChildWarnsUnlessFailuresAreAllowed(t *testing.T) {
-	for _, options := range [][]WaitOption{nil, {AllowFailures()}} {
-		f := startFlow(t, false, func(ctx context.Context, f *liveFlow) error { f.spawn("fail"); return f.Wait(ctx, options...) })
-		equal(t, strings.Contains(f.succeedsWith().Journal.GetWarning(), "spawn 1"), options == nil)
-	}
+func TestAWaitMayAllowFailures(t *testing.T) {
+	startFlow(t, func(ctx context.Context, f *liveFlow) error { f.spawn("fail"); return f.Wait(ctx, AllowFailures()) }).succeedsWith()
 }
 
 func TestResultsPreferAFailedChildToAnUnfinishedOne(t *testing.T) {
-	startFlow(t, false, func(ctx context.Context, f *liveFlow) error {
+	startFlow(t, func(ctx context.Context, f *liveFlow) error {
 		children := f.spawn("never", "fail")
-		if err := f.Wait(ctx, FailFast()); err != nil {
+		if err := f.Wait(ctx, FailFast(), AllowFailures()); err != nil {
 			return err
 		}
 		equal(t, as[*ChildError](firstError(ctx, children)).Child.Position, 1)
@@ -138,9 +132,9 @@ func TestResultsPreferAFailedChildToAnUnfinishedOne(t *testing.T) {
 	}).succeedsWith()
 }
 
-func TestAStrictWaitNamesTheSameChildAfterACancel(t *testing.T) {
+func TestAWaitNamesTheSameChildAfterACancel(t *testing.T) {
 	runs := 0
-	startFlow(t, true, func(ctx context.Context, f *liveFlow) error {
+	startFlow(t, func(ctx context.Context, f *liveFlow) error {
 		children := f.spawn("never", "fail")
 		err := f.Wait(ctx, FailFast())
 		if err == ErrSuspended {
@@ -157,7 +151,7 @@ func TestAStrictWaitNamesTheSameChildAfterACancel(t *testing.T) {
 }
 
 func TestALostResultDoesNotRepeatItsStep(t *testing.T) {
-	f := startFlow(t, false, func(ctx context.Context, f *liveFlow) error {
+	f := startFlow(t, func(ctx context.Context, f *liveFlow) error {
 		text, _ := RunStep(ctx, f.Execution, "large", func() (string, error) {
 			f.effects = append(f.effects, "large")
 			return strings.Repeat("a", maxStepBytes), nil
@@ -167,18 +161,4 @@ func TestALostResultDoesNotRepeatItsStep(t *testing.T) {
 	})
 	f.replayAfter("raftsched.ResultTooLarge")
 	f.succeedsWith("large")
-}
-
-func TestAHandlerThatComparesErrorsDirectlyGetsTheOriginalAtItsRetry(t *testing.T) {
-	hasSnoozed := false
-	startFlow(t, false, func(ctx context.Context, f *liveFlow) error {
-		if err := f.do("card", errDeclined); err != errDeclined {
-			return err
-		}
-		if _, err := WaitSignal[any](ctx, f.Execution, "paid", WaitTimeout(0)); hasSnoozed && errors.Is(err, ErrWaitTimeout) {
-			return nil
-		}
-		hasSnoozed = true
-		return Snooze(0)
-	}).succeedsWith("card", "card")
 }

@@ -13,8 +13,8 @@ import (
 type harnessJournal struct {
 	entries []*pb.JournalEntry
 	// The other fields describe the latest attempt. failed lists the steps that have failed since its last claim or sleep.
-	failed                    []*pb.JournalEntry
-	hasWarned, resetsAttempts bool
+	failed         []*pb.JournalEntry
+	resetsAttempts bool
 }
 
 // entry returns a call's entry, and appends it if it is new.
@@ -33,7 +33,7 @@ func (j *harnessJournal) entry(id callID) *pb.JournalEntry {
 
 func (j *harnessJournal) step(name string, call *pb.StepCall) *pb.JournalEntry {
 	entry := j.entry(callID{entryType: stepEntry, name: name, repeat: call.Repeat})
-	entry.Concurrent, entry.Nested, entry.Error = call.Concurrent, call.Nested, call.Error
+	entry.Concurrent, entry.Error = call.Concurrent, call.Error
 	return entry
 }
 
@@ -63,7 +63,7 @@ func (j *harnessJournal) sleep(request *pb.CheckWaitRequest) *pb.CheckWaitRespon
 	if entry.Deadline == nil {
 		entry.Name, entry.Signals, entry.Outcome = "", []string{request.Signal}, entryPending
 		entry.Deadline = timestamppb.New(entry.StartTime.AsTime().Add(request.Timeout.AsDuration()))
-		j.resetsAttempts = j.resetsAttempts || !j.hasWarned
+		j.resetsAttempts = true
 		if request.Timeout.AsDuration() > 0 {
 			j.backdate(request.Timeout.AsDuration())
 			return &pb.CheckWaitResponse{Outcome: pb.WaitOutcome_WAIT_OUTCOME_SUSPEND}
@@ -94,12 +94,11 @@ func (j *harnessJournal) complete(name string, call *pb.StepCall, result []byte)
 		entry.Outcome, j.failed = entryFailed, append(j.failed, entry)
 	default:
 		entry.Outcome, entry.Value, entry.Encoding = entryDone, result, asJSONBytes
-		j.resetsAttempts = j.resetsAttempts || !j.hasWarned
+		j.resetsAttempts = true
 	}
 }
 
 func (j *harnessJournal) amend(request *pb.AmendJournalRequest) *pb.AmendJournalResponse {
-	j.hasWarned = j.hasWarned || request.Warning != ""
 	for _, name := range request.UnhandledSteps {
 		// Only the newest entry of a name changes.
 		for _, entry := range slices.Backward(j.entries) {

@@ -19,7 +19,6 @@ type handler func(ctx context.Context, e *Execution, payload []byte) (encoded, e
 // A registration is a handler with its settings.
 type registration struct {
 	function handler
-	strict   bool
 	limits   *taskLimits
 }
 
@@ -38,7 +37,7 @@ func (r registration) within(middleware []Middleware) handler {
 		}
 	}
 	return func(ctx context.Context, e *Execution, payload []byte) (encoded, error) {
-		e.ctx, e.running, e.strict = ctx, runningContext{ctx, e}, r.strict
+		e.ctx, e.running = ctx, runningContext{ctx, e}
 		defer e.endOutput()
 		result, err := h.recovering(&e.running, e, payload)
 		if e.hasEntries || e.flow.Load() != nil {

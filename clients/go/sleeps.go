@@ -50,10 +50,7 @@ func (e *Execution) sleep(ctx context.Context, duration time.Duration) error {
 				return err
 			}
 		}
-		c.locked(func() {
-			c.repeats[id]++
-			c.failures.lastWait, c.failures.lastFailed = c.failures.calls, nil
-		})
+		c.locked(func() { c.repeats[id]++ })
 		return nil
 	})
 }

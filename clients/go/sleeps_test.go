@@ -32,7 +32,7 @@ func (d *deployments) resume(ctx context.Context, code func() error) error {
 
 func TestASleepFreesItsSlotAndDoesNotEndEarly(t *testing.T) {
 	runs, end := 0, time.Now().Add(300*time.Millisecond)
-	f := startFlow(t, true, func(ctx context.Context, f *liveFlow) error {
+	f := startFlow(t, func(ctx context.Context, f *liveFlow) error {
 		runs++
 		if err := cmp.Or(f.do("before", nil), f.Sleep(ctx, -time.Second), f.Sleep(ctx, 50*time.Millisecond), f.SleepUntil(ctx, end)); err != nil {
 			return err
@@ -45,7 +45,7 @@ func TestASleepFreesItsSlotAndDoesNotEndEarly(t *testing.T) {
 }
 
 func TestEverySleepHasAnEntryAndIsNoFailure(t *testing.T) {
-	ctx, d := t.Context(), &deployments{isStrict: true}
+	ctx, d := t.Context(), &deployments{}
 	d.resume(ctx, func() error {
 		return cmp.Or(d.Sleep(ctx, time.Hour), d.SleepUntil(ctx, time.Time{}), d.Sleep(ctx, 1), d.do("a", nil), Snooze(time.Minute))
 	})

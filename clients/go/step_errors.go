@@ -43,8 +43,6 @@ type StepError struct {
 	Step, Class, Message string
 
 	details errorDetails
-	// original is set in the run in which the step has failed. It may wrap the errors of steps inside this one.
-	original error
 }
 
 func (e *StepError) Error() string { return e.Message }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	pb "raftsched/raftschedv1"
@@ -25,7 +24,7 @@ var errAbandoned = errors.New("the handler has returned, so the step gets no fur
 // Job.Retry. It has a job's defaults.
 //
 // Between two tries the execution sleeps, so the call returns [ErrSuspended] as [Execution.Sleep] does. Beside concurrent
-// steps, inside another step and with [AtMostOnce], the call blocks during the pause instead, and keeps its slot.
+// steps and with [AtMostOnce], the call blocks during the pause instead, and keeps its slot.
 //
 // An error with [RetryAfter] uses a try and sets the next pause. A [Snooze] sets the pause and uses no try. A panic
 // counts as an error of the class "panic". If the handler returns the last try's error, the job's policy adds no tries.
@@ -118,12 +117,10 @@ func (c *call) tryUnderClaim(ctx context.Context, t *tries, work func() (any, er
 				"try", t.failed, "pause", pause, "error", failure.Error)
 		}
 		switch {
-		case !goesOn && e.strict:
+		case !goesOn:
 			// Whether the error is permanent depends on the handler's later calls; see comesFromLastTry.
 			c.isLastTry = true
 			return nil, c.fail(err, false)
-		case !goesOn:
-			return nil, c.fail(Permanent(err), false)
 		case c.hasReturned():
 			return nil, errAbandoned
 		case !c.beginPause():
@@ -214,23 +211,11 @@ func (c *call) pauseInPlace(ctx context.Context, pause time.Duration, last error
 	case ctx.Err() != nil:
 		return c.fail(fmt.Errorf("%w in the pause after: %v", ctx.Err(), last), false)
 	}
-	// The next try calls its inner steps again, and the cluster returns the results of those that have succeeded.
-	c.locked(func() {
-		c.nestedDone = slices.DeleteFunc(c.nestedDone, func(inner *call) bool {
-			if inner.number > c.number {
-				delete(c.used, callID{entryType: stepEntry, name: inner.id.name})
-			}
-			return inner.number > c.number
-		})
-	})
 	return nil
 }
 
 // leaveForDrain ends the run for a step that is no longer working (J5).
 func (c *call) leaveForDrain() error {
-	// A nested step cannot wait for the step that has called it.
-	if !c.nested {
-		c.locked(c.handOver)
-	}
+	c.locked(c.handOver)
 	return c.end(errReleased)
 }

@@ -51,18 +51,16 @@ func (s *script) beside(code func() error) error {
 }
 
 func TestAStepIsRetriedBeforeItsCompensationAndAReplayTriesItOnceMore(t *testing.T) {
-	for _, strict := range []bool{true, false} {
-		card, mail := failing(io.EOF, Snooze(0), RetryAfter(io.EOF, 0)), failing(io.EOF, io.EOF, io.EOF)
-		f := startFlow(t, strict, func(ctx context.Context, f *liveFlow) error {
-			if err := f.retry("card", card, Retry(3, 10*time.Millisecond)); err != nil {
-				return cmp.Or(f.do("undo", nil), err)
-			}
-			return f.retry("mail", mail, Retry(2, 0))
-		})
-		f.replayAfter("errors.errorString")
-		f.replayAfter("errors.errorString")
-		f.succeedsWith("card", "card", "card", "card", "mail", "mail", "mail", "mail")
-	}
+	card, mail := failing(io.EOF, Snooze(0), RetryAfter(io.EOF, 0)), failing(io.EOF, io.EOF, io.EOF)
+	f := startFlow(t, func(ctx context.Context, f *liveFlow) error {
+		if err := f.retry("card", card, Retry(3, 10*time.Millisecond)); err != nil {
+			return cmp.Or(f.do("undo", nil), err)
+		}
+		return f.retry("mail", mail, Retry(2, 0))
+	})
+	f.replayAfter("errors.errorString")
+	f.replayAfter("errors.errorString")
+	f.succeedsWith("card", "card", "card", "card", "mail", "mail", "mail", "mail")
 }
 
 func TestThePolicySetsThePausesAndTheLastErrorIsPermanent(t *testing.T) {
@@ -83,7 +81,7 @@ func TestThePolicySetsThePausesAndTheLastErrorIsPermanent(t *testing.T) {
 		{nil, Permanent(io.EOF), nil},
 		{[]Option{NonRetryable("raftsched.codeError")}, errors.Join(&ChildError{&pb.Child{}}, io.EOF, codeError{51}), nil},
 	} {
-		d := &deployments{isStrict: true}
+		d := &deployments{}
 		err := d.resume(t.Context(), func() error {
 			return fmt.Errorf("wrapped: %w", d.retry("card", func() error { return c.err }, c.policy...))
 		})
@@ -126,7 +124,7 @@ func TestZeroAttemptsAreRefusedInsteadOfSelectingTheDefault(t *testing.T) {
 }
 
 func TestTheJournalDecidesIfTheCodeLosesOrGainsAPolicy(t *testing.T) {
-	ctx, lost, gained := t.Context(), &deployments{isStrict: true}, &deployments{isStrict: true}
+	ctx, lost, gained := t.Context(), &deployments{}, &deployments{}
 	equal(t, lost.attempt(ctx, func() error { return lost.retry("card", alwaysDown) }), ErrSuspended)
 	equal(t, lost.attempt(ctx, func() error { return lost.do("card", nil) }), nil)
 	equal(t, lost.effects, []string{"card", "card"})
@@ -140,7 +138,7 @@ func TestTheJournalDecidesIfTheCodeLosesOrGainsAPolicy(t *testing.T) {
 }
 
 func TestEachCallOfAStepHasItsOwnTries(t *testing.T) {
-	d := &deployments{isStrict: true}
+	d := &deployments{}
 	equal(t, d.resume(t.Context(), func() error {
 		d.retry("card", func() error { panic("no") }, Retry(2, time.Second))
 		d.retry("card", alwaysDown, Retry(3, time.Minute))
@@ -151,7 +149,7 @@ func TestEachCallOfAStepHasItsOwnTries(t *testing.T) {
 }
 
 func TestASnoozeOfARetriedStepEndsTheRunAndUsesNoTry(t *testing.T) {
-	d, card := &deployments{isStrict: true}, failing(Snooze(time.Minute))
+	d, card := &deployments{}, failing(Snooze(time.Minute))
 	code := func() error {
 		if d.retry("card", card, Retry(1, 0)) != nil {
 			d.do("undo", nil)
@@ -167,7 +165,6 @@ func TestASnoozeOfARetriedStepEndsTheRunAndUsesNoTry(t *testing.T) {
 func TestAStepPausesInPlaceIfTheExecutionCannotSleep(t *testing.T) {
 	for _, around := range []func(*deployments, func() error) error{
 		(*deployments).beside,
-		func(d *deployments, code func() error) error { return d.step("outer", code) },
 		func(d *deployments, code func() error) error { d.grace = time.Hour; d.Drain(); return code() },
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -182,33 +179,22 @@ func TestAStepPausesInPlaceIfTheExecutionCannotSleep(t *testing.T) {
 	}
 }
 
-func TestAnotherTryGetsTheResultsOfItsInnerSteps(t *testing.T) {
-	d, second := &deployments{}, failing(io.EOF)
-	equal(t, d.attempt(t.Context(), func() error {
-		return d.retry("outer", func() error { return cmp.Or(d.do("first", nil), d.step("second", second)) }, Retry(2, 0))
-	}), nil)
-	equal(t, d.effects, []string{"outer", "first", "second", "outer", "second"})
-}
-
 func TestADrainOrAStopEndsAPauseInPlace(t *testing.T) {
 	for _, c := range []struct {
-		nested, drains bool
-		lasts          time.Duration
-	}{{false, true, time.Minute}, {true, true, time.Second}, {false, false, time.Second}} {
+		drains bool
+		lasts  time.Duration
+	}{{true, time.Minute}, {false, time.Second}} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, stop := context.WithCancelCause(t.Context())
 			defer stop(nil)
-			d, began, around := &deployments{}, time.Now(), (*deployments).beside
+			d, began := &deployments{}, time.Now()
 			interrupt, want := func() { stop(ErrLeaseLost) }, ErrLeaseLost
 			if c.drains {
 				interrupt, want = d.Drain, errReleased
 			}
-			if c.nested {
-				around = func(d *deployments, code func() error) error { return d.step("outer", code) }
-			}
 			time.AfterFunc(time.Second, interrupt)
 			equal(t, d.attempt(ctx, func() error {
-				return around(d, func() error {
+				return d.beside(func() error {
 					defer func() { equal(t, time.Since(began), c.lasts) }()
 					return d.retry("card", alwaysDown, Retry(2, time.Hour))
 				})
@@ -235,7 +221,7 @@ func TestTheHandlersOwnTimeoutEndsTheTries(t *testing.T) {
 
 func TestAStepThatBeginsDuringAPauseGetsTheSuspension(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, ended := &deployments{isStrict: true}, make(chan error)
+		d, ended := &deployments{}, make(chan error)
 		d.attempt(t.Context(), func() error {
 			// The error's text is read just after the decision to sleep, and before the sleep is checked.
 			late := hookedError(func() {
@@ -257,18 +243,17 @@ type hookedError func()
 
 func (hook hookedError) Error() string { hook(); return "down" }
 
-func TestAStrictHandlersFinalErrorIsPermanentAndNamesTheOption(t *testing.T) {
+func TestAHandlersFinalErrorIsPermanentAndNamesTheOption(t *testing.T) {
 	long := WithClass(errors.New(strings.Repeat("x", 5000)), "bank.Down")
 	for _, c := range []struct {
-		strict, final bool
-		then          func(d *deployments, err error) error
+		final bool
+		then  func(d *deployments, err error) error
 	}{
-		{true, true, func(d *deployments, err error) error { d.do("undo", nil); return fmt.Errorf("pay: %w", err) }},
-		{true, false, func(d *deployments, err error) error { return err }},
-		{true, false, func(d *deployments, err error) error { return errors.Join(err, d.do("undo", io.EOF)) }},
-		{false, false, func(d *deployments, err error) error { d.do("undo", nil); return err }},
+		{true, func(d *deployments, err error) error { d.do("undo", nil); return fmt.Errorf("pay: %w", err) }},
+		{false, func(d *deployments, err error) error { return err }},
+		{false, func(d *deployments, err error) error { return errors.Join(err, d.do("undo", io.EOF)) }},
 	} {
-		d := &deployments{isStrict: c.strict}
+		d := &deployments{}
 		d.attempt(t.Context(), func() error { return c.then(d, d.do("card", long)) })
 		failure := d.Failure()
 		equal(t, []any{failure.Permanent, strings.Contains(failure.Error, "RunStepWithRetry")}, []any{c.final, c.final})
@@ -278,7 +263,7 @@ func TestAStrictHandlersFinalErrorIsPermanentAndNamesTheOption(t *testing.T) {
 
 func TestAFailedCompensationIsRetriedAlthoughItWrapsALastTrysError(t *testing.T) {
 	for _, undone := range []bool{false, true} {
-		d := &deployments{isStrict: true}
+		d := &deployments{}
 		d.attempt(t.Context(), func() error {
 			err := d.retry("card", alwaysDown, Retry(1, 0))
 			if undone {

@@ -18,10 +18,10 @@ const jsonNull = "null"
 // replay, RunStep returns that result instead. Work that was interrupted is called again.
 //
 // Work that has failed is called again too, unless the handler went on to another step, spawn, wait or cancel. Later
-// runs then get the error as a [*StepError]. A strict handler gets that form in the first run too.
+// runs then get the error again. It is a [*StepError] in every run.
 //
 // Each step of a handler needs its own name. Spawns and waits are refused during a step. No step begins after a stop,
-// while the worker drains, or inside a strict handler's step or spawn. RunStep then ends the run, as it does if the
+// while the worker drains, or inside another step or spawn. RunStep then ends the run, as it does if the
 // step's outcome cannot be stored: further calls return the same error, and the worker reports it whatever the handler
 // returns.
 //
@@ -35,10 +35,6 @@ func runStep[T any](ctx context.Context, e *Execution, name string, policy *step
 		return result, err
 	}
 	err = e.inFlow(callID{entryType: stepEntry, name: name}, func(c *call) error {
-		if c.nested && e.strict {
-			return c.end(Permanent(fmt.Errorf("a strict handler cannot call the step %q inside another step or a spawn, "+
-				"because a later run could skip it unnoticed: call it from the handler itself", name)))
-		}
 		stored, err := c.step(ctx, policy, func() (any, error) {
 			value, err := work()
 			// Behind a pointer, a string or a []byte is JSON too.
@@ -47,12 +43,7 @@ func runStep[T any](ctx context.Context, e *Execution, name string, policy *step
 		if err != nil {
 			return err
 		}
-		c.locked(func() {
-			delete(c.latest, subjectOf(c.id))
-			if c.nested {
-				c.nestedDone = append(c.nestedDone, c)
-			}
-		})
+		c.locked(func() { delete(c.latest, subjectOf(c.id)) })
 		// A lost result is null, which decode would give to a string as text.
 		if _, isText := any(&result).(*string); isText && string(stored) == jsonNull {
 			return nil
@@ -146,12 +137,9 @@ func (c *call) fail(err error, panicked bool) error {
 	if err := c.complete(nil, c.stepCall(record, false)); err != nil {
 		return err
 	}
-	if e.strict {
-		rebuilt := rebuildError(c.id.name, record)
-		rebuilt.original, err = err, rebuilt
-	}
-	c.noteStepError(err)
-	return err
+	rebuilt := rebuildError(c.id.name, record)
+	c.noteStepError(rebuilt)
+	return rebuilt
 }
 
 func (c *call) noteStepError(err error) {
@@ -159,9 +147,7 @@ func (c *call) noteStepError(err error) {
 	outcome.isLastTry = c.isLastTry
 	c.locked(func() {
 		c.repeats[callID{entryType: stepEntry, name: c.id.name}]++
-		if added := c.failures.add(outcome); !c.nested {
-			c.latest[subjectOf(c.id)] = added
-		}
+		c.latest[subjectOf(c.id)] = c.failures.add(outcome)
 	})
 }
 
@@ -186,14 +172,13 @@ func (e *Execution) stepKeyPrefix() string { return e.IdempotencyKey() + "/step/
 func (c *call) stepCall(failure *pb.StepError, resultLost bool) *pb.StepCall {
 	return &pb.StepCall{
 		ExecutionId: c.e.ID, Repeat: c.id.repeat, Concurrent: c.isConcurrent(), Error: failure, ResultLost: resultLost,
-		Nested: c.nested,
 	}
 }
 
 // admitStep applies J5: it either ends the run, or counts a step as working until release is called.
 //
 // Go cannot tell which step has started a goroutine. So a draining worker admits all steps for as long as a step from
-// before the drain is working, and afterwards only those that a step calls on its own goroutine.
+// before the drain is working.
 func (f *flow) admitStep() (release func(), err error) {
 	if cause := f.e.stoppedBy(); cause != nil {
 		return nil, f.end(cause)
@@ -204,7 +189,7 @@ func (f *flow) admitStep() (release func(), err error) {
 	// A run that starts at most once cannot move to another worker.
 	if f.e.grace > 0 || !f.e.isDraining() {
 		beforeDrain = 1
-	} else if f.workingBeforeDrain == 0 && !isInside((*call).perform) {
+	} else if f.workingBeforeDrain == 0 {
 		f.handOver()
 	}
 	if f.ended != nil {

@@ -28,13 +28,12 @@ func (s *script) do(name string, err error) error { return s.step(name, func() e
 type deployments struct {
 	Harness
 	script
-	isStrict bool
-	log      strings.Builder
+	log strings.Builder
 }
 
 func (d *deployments) attempt(ctx context.Context, code func() error) error {
 	d.Worker = &Worker{Logger: slog.New(slog.NewTextHandler(&d.log, nil))}
-	register(d.Worker, sample.name, d.isStrict, nil, func(_ context.Context, e *Execution, _ string) (string, error) {
+	register(d.Worker, sample.name, nil, func(_ context.Context, e *Execution, _ string) (string, error) {
 		d.Execution = e
 		return "", code()
 	})
@@ -43,7 +42,7 @@ func (d *deployments) attempt(ctx context.Context, code func() error) error {
 }
 
 func TestAHandledErrorTimeoutOrPanicIsRemembered(t *testing.T) {
-	d := &deployments{isStrict: true}
+	d := &deployments{}
 	for range 2 {
 		equal(t, d.attempt(t.Context(), func() error {
 			equal(t, errors.Is(d.do("card", errDeclined), errDeclined), true)
@@ -62,31 +61,23 @@ func TestAHandledErrorTimeoutOrPanicIsRemembered(t *testing.T) {
 	equal(t, d.Journal()[1].Repeat, 1)
 }
 
-func TestACleanupMakesAFailureFinalOnlyForAStrictHandler(t *testing.T) {
-	for strict, want := range map[bool][]string{true: {"card", "cleanup"}, false: {"card", "cleanup", "card"}} {
-		d := &deployments{isStrict: strict}
-		for runs := 0; runs < 2 && !d.Failure().GetPermanent(); runs++ {
-			err := d.attempt(t.Context(), func() error { return cmp.Or(d.do("card", errDeclined), d.do("cleanup", nil)) })
-			equal(t, []bool{err == errDeclined, d.Failure().Permanent}, []bool{!strict, strict})
-		}
-		equal(t, d.effects, want)
-	}
+func TestAStepInsideAStepEndsTheRun(t *testing.T) {
+	d := &deployments{}
+	err := d.attempt(t.Context(), func() error { return d.step("outer", func() error { d.do("inner", nil); return nil }) })
+	equal(t, []any{strings.Contains(err.Error(), `"inner" inside`), d.Failure().Permanent}, []any{true, true})
+	equal(t, d.effects, []string{"outer"})
 }
 
-func TestLeavingTheJournalFailsOrWarnsOnce(t *testing.T) {
-	for _, strict := range []bool{true, false} {
-		d := &deployments{isStrict: strict}
-		d.attempt(t.Context(), func() error { return cmp.Or(d.do("old", nil), io.EOF) })
-		err := d.attempt(t.Context(), func() error { d.do("new", nil); d.do("next", nil); return nil })
-		equal(t, errors.Is(err, ErrJournalMismatch), strict)
-		equal(t, d.Failure().GetPermanent(), strict)
-		equal(t, len(d.effects) == 1, strict)
-		equal(t, strings.Count(d.log.String(), "entry 0") == 1, !strict)
-	}
+func TestLeavingTheJournalFailsBeforeAnyEffect(t *testing.T) {
+	d := &deployments{}
+	d.attempt(t.Context(), func() error { return cmp.Or(d.do("old", nil), io.EOF) })
+	err := d.attempt(t.Context(), func() error { d.do("new", nil); d.do("next", nil); return nil })
+	equal(t, []bool{errors.Is(err, ErrJournalMismatch), d.Failure().Permanent}, []bool{true, true})
+	equal(t, d.effects, []string{"old"})
 }
 
 func TestAPatchAppliesOnlyAtTheEndAndOldCodeSnoozes(t *testing.T) {
-	ctx, d := t.Context(), &deployments{isStrict: true}
+	ctx, d := t.Context(), &deployments{}
 	d.attempt(ctx, func() error { return cmp.Or(d.do("a", nil), io.EOF) })
 	for range 2 {
 		equal(t, d.attempt(ctx, func() error {
@@ -114,13 +105,13 @@ func TestAStopIsNoFailureOfAStepAndBeginsNoOther(t *testing.T) {
 	equal(t, d.Journal()[0].Outcome, entryPending)
 }
 
-func TestADrainFinishesTheStepsInProgressAndThoseInsideThem(t *testing.T) {
+func TestADrainFinishesTheStepsInProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, proceed, ended := &deployments{}, make(chan struct{}), make(chan error, 2)
 		d.attempt(t.Context(), func() error {
 			d.step("first", func() error {
 				d.Drain()
-				go func() { ended <- d.step("outer", func() error { <-proceed; return d.do("inner", nil) }) }()
+				go func() { ended <- d.step("outer", func() error { <-proceed; return nil }) }()
 				synctest.Wait()
 				return nil
 			})
@@ -131,14 +122,14 @@ func TestADrainFinishesTheStepsInProgressAndThoseInsideThem(t *testing.T) {
 			equal(t, errors.Is(cmp.Or(<-ended, <-ended), ErrShutdown), true)
 			return nil
 		})
-		equal(t, d.effects, []string{"first", "outer", "inner"})
+		equal(t, d.effects, []string{"first", "outer"})
 		equal(t, []any{d.Failure().Snooze, d.Failure().ErrorClass}, []any{true, shutdownClass})
 	})
 }
 
 func TestAJobWithoutAJournalAllocatesNothingForIt(t *testing.T) {
 	empty := func(context.Context, *Execution, []byte) (encoded, error) { return encoded{}, nil }
-	function, e := registration{empty, true, nil}.within(nil), &Execution{}
+	function, e := registration{empty, nil}.within(nil), &Execution{}
 	equal(t, testing.AllocsPerRun(100, func() { function(t.Context(), e, nil) }), 0)
 	equal(t, e.flow.Load(), nil)
 }

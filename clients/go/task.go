@@ -41,12 +41,7 @@ func (t Task[In, Out]) Name() string { return t.name }
 //
 // The worker enforces the task's [AtMostOnce], attempts, [NonRetryable] and [RunTimeout] on jobs that name none.
 func (t Task[In, Out]) Handle(w *Worker, function func(context.Context, *Execution, In) (Out, error)) {
-	register(w, t.name, false, limitsOf(t.options), function)
-}
-
-// HandleStrict registers the task's function as a strict handler; see [HandleStrict].
-func (t Task[In, Out]) HandleStrict(w *Worker, function func(context.Context, *Execution, In) (Out, error)) {
-	register(w, t.name, true, limitsOf(t.options), function)
+	register(w, t.name, limitsOf(t.options), function)
 }
 
 // Create registers a job; see [Client.Create].

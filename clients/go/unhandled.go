@@ -12,20 +12,14 @@ import (
 
 const maxUnhandled = 1000
 
-// runFailures remembers the failures that a run has got, to decide which of them its handler has not handled. These
-// are the rules J9 and J10 of docs/journal-protocol.md. No item of its slices is ever overwritten, so a copy can be read
+// runFailures remembers the failures that a run has got, to decide which of them its handler has not handled. This
+// is the rule J10 of docs/journal-protocol.md. No item of its slices is ever overwritten, so a copy can be read
 // without the flow's lock.
 type runFailures struct {
 	// calls counts the run's steps, spawns, waits and cancels, including those that the journal has answered.
 	calls int
 	// outcomes lists the errors that the handler has got.
 	outcomes []callOutcome
-	// lastWait is the value of calls at the last wait, and lastFailed lists that wait's failed spawns.
-	lastWait   int
-	lastFailed []uint32
-	// reported lists the failed spawns of the waits that have returned no error. noticed lists the spawns that the
-	// handler has asked about or cancelled, or whose failures it has allowed.
-	reported, noticed []uint32
 }
 
 // A callOutcome belongs to a step, to a spawn, or with neither to a wait that has timed out.
@@ -47,35 +41,20 @@ func (r *runFailures) add(outcome callOutcome) callOutcome {
 	return outcome
 }
 
-func (r *runFailures) notice(spawns ...uint32) { r.noticed = append(r.noticed, spawns...) }
-
-// ignored returns the spawns with failed children of which the handler cannot know.
-func (r *runFailures) ignored() []uint32 {
-	return slices.DeleteFunc(slices.Clone(r.reported), func(spawn uint32) bool { return slices.Contains(r.noticed, spawn) })
-}
-
 // unhandled returns the requests to send before the handler's own error is reported.
-func (r *runFailures) unhandled(err error, strict bool) (requests []*pb.AmendJournalRequest) {
+func (r *runFailures) unhandled(err error) (requests []*pb.AmendJournalRequest) {
 	sources := map[int]bool{}
 	r.findSources(err, sources)
-	steps, spawns := map[string]bool{}, r.ignored()
-	namesRecent := !strict && len(sources) == 0
-	if namesRecent {
-		spawns = append(spawns, r.lastFailed...)
-	}
+	steps, spawns := map[string]bool{}, []uint32{}
 	groupFailed := false
 	for i, outcome := range r.outcomes {
-		hasGoneOn := outcome.calls < r.calls
 		groupFailed = groupFailed || sources[i] && outcome.concurrent
 		switch {
 		case outcome.step == "":
-			if outcome.spawn != 0 && sources[i] && !(strict && hasGoneOn) {
+			if outcome.spawn != 0 && sources[i] && outcome.calls == r.calls {
 				spawns = append(spawns, outcome.spawn)
 			}
-		case !hasGoneOn && !outcome.remembered && !outcome.concurrent:
-			// The cluster has not flagged this failure as handled.
-		case sources[i] && (!strict || outcome.concurrent),
-			namesRecent && outcome.calls > r.lastWait,
+		case sources[i] && outcome.concurrent,
 			// An errgroup cancels its other steps at the first error, and returns only that error.
 			groupFailed && outcome.concurrent && errors.Is(outcome.err, context.Canceled):
 			steps[outcome.step] = true
@@ -148,9 +127,6 @@ func (r *runFailures) findSources(err error, sources map[int]bool) {
 				break
 			}
 		}
-	}
-	if step, ok := err.(*StepError); ok && step != nil && step.original != nil {
-		r.findSources(step.original, sources)
 	}
 	for _, inner := range wrappedBy(err) {
 		r.findSources(inner, sources)

@@ -34,16 +34,15 @@ func WaitTimeout(timeout time.Duration) WaitOption {
 // FailFast ends a wait for children as soon as one has failed. The others continue; see [Children.Cancel].
 func FailFast() WaitOption { return func(r *pb.CheckWaitRequest) { r.FailFast = true } }
 
-// AllowFailures lets a strict handler's wait return nil although children have failed. For another handler, it prevents
-// the warning about ignored failures.
+// AllowFailures lets a wait return nil although children have failed.
 func AllowFailures() WaitOption {
 	// An option can only change the request. The wait reads this field, and replaces it before sending.
 	return func(r *pb.CheckWaitRequest) { r.Strict = proto.Bool(false) }
 }
 
 // Wait returns [ErrSuspended] until the children that the handler has spawned so far have ended. A suspended execution
-// uses no slot and no attempt. If a child has failed, a strict handler then gets a [*ChildError], unless it gives
-// [AllowFailures]. Other handlers get nil.
+// uses no slot and no attempt. If a child has failed, the error is then a [*ChildError], unless the handler gives
+// [AllowFailures].
 //
 // The code before a wait runs again after it, so put its side effects into [RunStep].
 func (e *Execution) Wait(ctx context.Context, options ...WaitOption) error {
@@ -95,7 +94,6 @@ func (e *Execution) wait(ctx context.Context, signals []string, options []WaitOp
 		f.locked(func() {
 			f.repeats[id]++
 			delete(f.latest, subjectOf(id))
-			f.failures.lastWait, f.failures.lastFailed = f.failures.calls, entry.FailedSpawns
 			if entry.Outcome == entryTimedOut {
 				err = waitTimeout(signals)
 				f.latest[subjectOf(id)] = f.failures.add(callOutcome{err: err, remembered: entry.Handled})
@@ -103,15 +101,9 @@ func (e *Execution) wait(ctx context.Context, signals []string, options []WaitOp
 				f.afterSpawn = max(f.afterSpawn, request.ThroughSpawn)
 			}
 		})
-		switch {
-		case entry.Outcome != entryFailed:
-		case allowsFailures:
-			f.locked(func() { f.failures.notice(entry.FailedSpawns...) })
-		case e.strict:
+		if entry.Outcome == entryFailed && !allowsFailures {
 			err = f.waitFailure(ctx, entry.FailedSpawns)
 			f.locked(func() { f.latest[subjectOf(id)] = callOutcome{remembered: entry.Handled, calls: f.failures.calls} })
-		default:
-			f.locked(func() { f.failures.reported = append(f.failures.reported, entry.FailedSpawns...) })
 		}
 		return err
 	})
@@ -120,7 +112,7 @@ func (e *Execution) wait(ctx context.Context, signals []string, options []WaitOp
 
 // checkWait asks the cluster for a wait's outcome. It ends the run if the wait is not over.
 func (c *call) checkWait(ctx context.Context, request *pb.CheckWaitRequest) (*pb.JournalEntry, error) {
-	request.Repeat, request.Strict = c.id.repeat, proto.Bool(c.e.strict)
+	request.Repeat, request.Strict = c.id.repeat, proto.Bool(true)
 	response, err := pb.NewChildServiceClient(c.e.client).CheckWait(ctx, request)
 	switch {
 	case err != nil:
@@ -143,7 +135,7 @@ func waitTimeout(signals []string) error {
 	return fmt.Errorf("%w before any of the signals %q came", ErrWaitTimeout, signals)
 }
 
-// waitFailure returns the error of a strict wait whose outcome is FAILED.
+// waitFailure returns the error of a wait whose outcome is FAILED.
 func (f *flow) waitFailure(ctx context.Context, spawns []uint32) error {
 	for _, spawn := range spawns {
 		if err := f.firstFailure(ctx, spawn); err != nil {

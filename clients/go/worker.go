@@ -55,17 +55,10 @@ type Worker struct {
 //
 // Handle panics if the name is already registered, or if the worker is running.
 func Handle[In, Out any](w *Worker, name string, function func(context.Context, *Execution, In) (Out, error)) {
-	register(w, name, false, nil, function)
+	register(w, name, nil, function)
 }
 
-// HandleStrict is like [Handle], and is the better choice for a function with steps, spawns or waits. A run that skips
-// such a call of an earlier run fails with [ErrJournalMismatch], and [Execution.Wait] returns an error for a failed
-// child. With Handle, both only cause a warning. See also [EndEarly] and [Execution.Patched].
-func HandleStrict[In, Out any](w *Worker, name string, function func(context.Context, *Execution, In) (Out, error)) {
-	register(w, name, true, nil, function)
-}
-
-func register[In, Out any](w *Worker, name string, strict bool, limits *taskLimits, function func(context.Context, *Execution, In) (Out, error)) {
+func register[In, Out any](w *Worker, name string, limits *taskLimits, function func(context.Context, *Execution, In) (Out, error)) {
 	if atomic.LoadInt32(&w.runs) > 0 {
 		panic(fmt.Sprintf("raftsched: the handler %q is registered too late: call Handle before Run", name))
 	}
@@ -86,7 +79,7 @@ func register[In, Out any](w *Worker, name string, strict bool, limits *taskLimi
 		}
 		return encodeResult(output, maxResultBytes)
 	}
-	w.registered[name] = registration{erased, strict, limits}
+	w.registered[name] = registration{erased, limits}
 }
 
 // Run runs handlers until ctx ends. It then lets the running handlers finish, reports their outcomes, and returns nil.

@@ -53,7 +53,7 @@ func main() {
 	go readAnswers()
 	w := &raftsched.Worker{Queues: []string{os.Getenv("QUEUE")}, Concurrency: 1000, Grace: 10 * time.Minute}
 	raftsched.Handle(w, "plain", interpret)
-	raftsched.HandleStrict(w, "strict", interpret)
+	raftsched.Handle(w, "strict", interpret)
 	if err := w.Run(ctx); err != nil {
 		log.Fatal(err)
 	}
