@@ -219,7 +219,7 @@ export class Execution {
 
   /**
    * Resolves if the children that the handler has spawned so far have ended. Otherwise it throws Suspended. A
-   * suspended execution uses no slot and no attempt. If a child has failed, a strict handler gets ChildFailed.
+   * suspended execution uses no slot and no attempt. If a child has failed, it throws ChildFailed.
    *
    * The code before a wait runs again after it, so put its side effects into `step`.
    */
@@ -260,13 +260,12 @@ export class Execution {
    * or wait. Otherwise, work that has failed or was interrupted is called again.
    *
    * The result passes through JSON, even in the first run. For a Date or a Uint8Array, pass a decoder that restores it.
-   * A strict handler gets an error as StepFailed, unless the option `errors` lists its class.
-   * Each step of a handler needs its own name. Spawns and waits are refused during a step, and in a strict handler so
-   * is a step inside a step.
+   * The handler gets an error as StepFailed, unless the option `errors` lists its class.
+   * Each step of a handler needs its own name. Spawns, waits and steps are refused inside a step.
    *
    * With `retry`, or `maxAttempts` and `backoffMs`, the step is retried by its own policy, and the handler gets only
    * the last try's error. If the handler ends with that error, the job is not retried. Between tries, the step throws
-   * Suspended like `sleep`. Beside other steps, inside a step, or with `atMostOnce`, it keeps its slot instead.
+   * Suspended like `sleep`. Beside other steps, or with `atMostOnce`, it keeps its slot instead.
    *
    * @example await execution.step("charge", charge, { maxAttempts: 10, backoffMs: 5_000 });
    */

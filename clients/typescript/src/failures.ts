@@ -79,7 +79,7 @@ export class WaitTimeout extends PermanentError {
   override name = "raftsched.WaitTimeout";
 }
 
-/** A run of a strict handler has skipped a call of its earlier runs. Catching this does not prevent the failure. */
+/** A run of a handler has skipped a call of its earlier runs. Catching this does not prevent the failure. */
 export class JournalMismatch extends PermanentError {
   override name = "raftsched.JournalMismatch";
 }

@@ -11,16 +11,11 @@ import { type Decoder, json } from "./values.js";
 export type SendOptions = Omit<JobOptions, "payload">;
 
 export interface HandlerOptions {
-  /**
-   * Fails a run that skips a call of the earlier runs, with JournalMismatch, and makes `wait` throw ChildFailed.
-   * Otherwise these mistakes only cause a warning. Default: false.
-   */
-  strict?: boolean;
   /** Keeps the output of a successful attempt too; see `Execution.log`. Default: false. */
   keepSuccessOutput?: boolean;
 }
 
-export const HANDLER_OPTIONS: Shape<HandlerOptions> = { strict: "a boolean", keepSuccessOutput: "a boolean" };
+export const HANDLER_OPTIONS: Shape<HandlerOptions> = { keepSuccessOutput: "a boolean" };
 
 /** Describes jobs with a payload of type `P` and a result of type `R`. */
 export interface Task<P, R = unknown> extends Readonly<HandlerOptions> {
@@ -51,14 +46,8 @@ export interface TaskOptions<P, R> extends Omit<SendOptions, "key">, HandlerOpti
 export function task<P = void, R = unknown>(handler: string, options: TaskOptions<P, R> = {}): Task<P, R> {
   checkType("handler", handler, "a string");
   checkOptions(options, { ...JOB_OPTIONS, ...HANDLER_OPTIONS, payload: "a function", result: "a function" });
-  const { payload = json<P>(), result = json<R>(), key, strict, keepSuccessOutput, ...defaults } = options;
-  const common = {
-    handler,
-    payload,
-    result,
-    ...(strict && { strict }),
-    ...(keepSuccessOutput && { keepSuccessOutput }),
-  };
+  const { payload = json<P>(), result = json<R>(), key, keepSuccessOutput, ...defaults } = options;
+  const common = { handler, payload, result, ...(keepSuccessOutput && { keepSuccessOutput }) };
   if (typeof key === "function") return { ...common, defaults, keyOf: key };
   return { ...common, defaults: key === undefined ? defaults : { ...defaults, key } };
 }

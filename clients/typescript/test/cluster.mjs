@@ -139,8 +139,8 @@ test("spawns and steps run concurrently, middleware cannot swallow a wait, and a
 });
 
 /** Runs a flow whose children fail for the payload 0. Returns its result or error, with the worker's log. */
-async function runFlow(strict, code) {
-  const [flow, child] = [task("flow", { ...here, maxAttempts: 2, strict }), task("part", here)];
+async function runFlow(code) {
+  const [flow, child] = [task("flow", { ...here, maxAttempts: 2 }), task("part", here)];
   const [lines, stop] = [[], new AbortController()];
   const serving = new Worker({ namespace: here.namespace, logger: { info() {}, warn: (line) => lines.push(line) } })
     .handle(child, (number) => number || assert.fail("declined"))
@@ -157,7 +157,7 @@ async function runFlow(strict, code) {
 
 test("a later run gets every outcome from one read of the journal", async (t) => {
   let [calls, id] = [];
-  const { outcome } = await runFlow(true, async (execution, spawn) => {
+  const { outcome } = await runFlow(async (execution, spawn) => {
     id = execution.id;
     if (execution.attempt === 2) calls = t.mock.method(execution.client, "call").mock;
     const notes = [await execution.patched("v2")];
@@ -182,20 +182,17 @@ test("a later run gets every outcome from one read of the journal", async (t) =>
   assert.equal(types.join(" "), "PATCH STEP STEP WAIT WAIT SPAWN WAIT CANCEL");
 });
 
-test("an ignored child and a return without any call fail a strict handler, and warn another", async () => {
+test("an ignored child and a return without any call fail a handler", async () => {
   const ignore = (options) => (execution, spawn) => spawn("parts", 0).then(() => execution.wait(options));
   const leave = ({ attempt }, spawn) => attempt === 2 || spawn("none").then(() => Promise.reject(new RetryAfter(1)));
-  assert.match((await runFlow(true, ignore())).outcome, /ChildFailed.*declined/);
-  assert.equal((await runFlow(true, ignore({ allowFailures: true }))).outcome, undefined);
-  assert.match((await runFlow(false, ignore())).log, /ignored a failed child of the spawn "parts"/);
-  assert.match((await runFlow(true, leave)).outcome, /JournalMismatch.*the spawn "none"/);
-  const { outcome, log } = await runFlow(false, leave);
-  assert.deepEqual([outcome, log.includes('without reaching the spawn "none"')], [true, true]);
+  assert.match((await runFlow(ignore())).outcome, /ChildFailed.*declined/);
+  assert.equal((await runFlow(ignore({ allowFailures: true }))).outcome, undefined);
+  assert.match((await runFlow(leave)).outcome, /JournalMismatch.*the spawn "none"/);
 });
 
 test("every run blames the dead letter, and not the sibling that the handler has cancelled", async () => {
   const blamed = [];
-  await runFlow(true, async (execution) => {
+  await runFlow(async (execution) => {
     const jobs = [
       { ...here, handler: "part", queue: "nobody" },
       { ...here, handler: "part", payload: 0 },
@@ -212,7 +209,7 @@ test("every run blames the dead letter, and not the sibling that the handler has
 
 test("a failed concurrent step is retried, although another has begun since", async () => {
   const effects = [];
-  const { outcome } = await runFlow(true, (execution) => {
+  const { outcome } = await runFlow((execution) => {
     const card = execution.step("card", () => effects.push("card") > 1 || Promise.reject(new RetryAfter(1)));
     const other = execution.step("other", () => card.catch(String));
     return other.then(() => execution.step("next", () => effects.push("next"))).then(() => card);
@@ -222,7 +219,7 @@ test("a failed concurrent step is retried, although another has begun since", as
 
 test("sleeps and the pauses of a step suspend the flow, and use no attempt", async () => {
   const [attempts, seen, triesMs] = [[], [], []];
-  const { outcome, log } = await runFlow(true, async (execution) => {
+  const { outcome, log } = await runFlow(async (execution) => {
     attempts.push(execution.attempt);
     await execution.sleepUntil(new Date(0));
     const charge = () => triesMs.push(Date.now()) > 3 || assert.fail("down");
@@ -241,7 +238,7 @@ test("sleeps and the pauses of a step suspend the flow, and use no attempt", asy
 
 test("a step that begins while another goes to sleep gets the suspension, and runs later", async (t) => {
   let tries = 0;
-  const { outcome } = await runFlow(true, (execution) => {
+  const { outcome } = await runFlow((execution) => {
     const call = execution.client.call.bind(execution.client);
     const sleeping = new Promise((resolve) => {
       if (tries) return resolve();
@@ -259,14 +256,13 @@ test("a step that begins while another goes to sleep gets the suspension, and ru
 });
 
 test("the job's policy repeats neither a last try nor a final error", async () => {
-  for (const [strict, policy, expected, message] of [
-    [true, { maxAttempts: 2, backoffMs: 0 }, [1, 2], /RangeError: down .*"card" allows no further try/],
-    [false, { maxAttempts: 2, backoffMs: 0 }, [1, 2], /RangeError: down .*"card" allows no further try/],
-    [true, {}, [1, 1], /RangeError: down .*"card" is final.*option retry/],
+  for (const [policy, expected, message] of [
+    [{ maxAttempts: 2, backoffMs: 0 }, [1, 2], /RangeError: down .*"card" allows no further try/],
+    [{}, [1, 1], /RangeError: down .*"card" is final.*option retry/],
   ]) {
     let [runs, tries] = [0, 0];
     const charge = () => ++tries && Promise.reject(new RangeError("down"));
-    const { outcome } = await runFlow(strict, (execution) => {
+    const { outcome } = await runFlow((execution) => {
       runs++;
       return execution.step("card", charge, policy).finally(() => execution.step("undo", () => {}));
     });

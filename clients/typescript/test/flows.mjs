@@ -3,8 +3,8 @@
 import { task, Worker } from "raftsched";
 
 /** Runs attempts of one execution, each with its own code. */
-export function execution(strict, options) {
-  const [journal, lines, flow] = [[], [], task("flow", { strict, ...options })];
+export function execution(options) {
+  const [journal, lines, flow] = [[], [], task("flow", options)];
   const run = (code, options) =>
     new Worker({ logger: { info() {}, warn: (line) => lines.push(line) } })
       .handle(flow, (_, execution) => code(execution))

@@ -23,12 +23,11 @@ function failing(...errors) {
 const down = (times) => failing(...Array.from({ length: times }, (_, at) => new RangeError(`down ${at + 1}`)));
 
 /** Runs a handler with pauses that take time, and returns its result or the report of its failure. */
-async function report(code, { strict = true, journal = [], job, ...signals } = {}) {
+async function report(code, { journal = [], job, ...signals } = {}) {
   const { signal = new AbortController().signal, draining = new AbortController().signal } = signals;
   const flow = new Flow({
     execution: { id: 1n, jobId: 1n, token: 1n, idempotencyKey: "1@0", job: { ...job }, signal, draining },
     cluster: testCluster(new Map(), journal, false),
-    strict,
     hasEntries: journal.length > 0,
     log: assert.fail,
   });
@@ -41,7 +40,7 @@ async function report(code, { strict = true, journal = [], job, ...signals } = {
 }
 
 test("every sleep has an entry, which a later run must reach", async () => {
-  const { run, journal } = execution(true);
+  const { run, journal } = execution();
   async function code(x) {
     for (const ms of [DAY_MS, 0, -1]) await x.sleep(ms);
     await x.sleepUntil(new Date(0));
@@ -76,7 +75,7 @@ test("a wrong sleep or policy is a permanent error that names its field", async 
     [(x) => x.sleepUntil(Date.now()), /time: is not a valid Date/],
     [(x) => x.sleepUntil(new Date("soon")), /time: is not a valid Date/],
     [(x) => x.sleep(1), /atMostOnce/, { atMostOnce: true }],
-    [(x) => x.step("a", () => x.sleep(1)), /not allowed during a step/],
+    [(x) => x.step("a", () => x.sleep(1), { errors: [PermanentError] }), /not allowed during a step/],
     [step({ maxAttempts: -1 }), /maxAttempts: must be from 1/],
     [step({ maxAttempts: 0 }), /maxAttempts: must be at least 1/],
     [step({ maxAttempts: 1.5 }), /maxAttempts: must be a whole/],
@@ -87,7 +86,7 @@ test("a wrong sleep or policy is a permanent error that names its field", async 
     [step({ retry: { jitter: NaN } }), /retry.jitter/],
     [step({ retry: { backoff: Backoff.FIXED, multiplier: 3 } }), /retry.multiplier/],
   ]) {
-    await assert.rejects(execution(false, options).run(code), (error) => {
+    await assert.rejects(execution(options).run(code), (error) => {
       assert.match(error.message, message);
       return error instanceof PermanentError;
     });
@@ -110,7 +109,7 @@ test("a policy sets the pauses, and the handler gets only the last error", async
     [{ maxAttempts: 2 }, failing(new RetryAfter(60_000), new RetryAfter(1, "busy")), [60], "busy"],
     [{ maxAttempts: 3 }, failing(Object.assign(new Error(), { ...Array(5_000).fill(1) }), undefined), [1, 2], "done"],
   ]) {
-    const { run, journal } = execution(true);
+    const { run, journal } = execution();
     const code = (x) => x.step("a", work, { retry }).catch(({ message }) => x.step("b", () => message));
     assert.deepEqual([await run(code), await run(code), work.tries], [outcome, outcome, expected.length + 1]);
     assert.deepEqual(
@@ -121,7 +120,7 @@ test("a policy sets the pauses, and the handler gets only the last error", async
 });
 
 test("a policy that names neither attempts nor backoff gets those of a job's default", async () => {
-  const { run, journal } = execution(true);
+  const { run, journal } = execution();
   await assert.rejects(run((x) => x.step("a", down(20), { retry: { nonRetryableErrors: ["Declined"] } })));
   const longest = [2, 8, 32, 128, 512, 600, 600, 600, 600].map((seconds) => seconds * 1_000);
   assert.deepEqual(
@@ -131,7 +130,7 @@ test("a policy that names neither attempts nor backoff gets those of a job's def
 });
 
 test("jitter only shortens a pause", async () => {
-  const { run, journal } = execution(true);
+  const { run, journal } = execution();
   await run((x) => x.step("a", down(20), { retry: { maxAttempts: 21, backoff: Backoff.FIXED, jitter: 0.5 } }));
   assert.ok(sleepsMs(journal).every((ms) => ms >= 500 && ms <= 1_000) && new Set(sleepsMs(journal)).size > 1);
 });
@@ -141,7 +140,7 @@ test("the journal decides about earlier tries, whatever the policy is now", asyn
     [{ maxAttempts: 2 }, {}, "done"],
     [{}, { maxAttempts: 2 }, "fallback"],
   ]) {
-    const [{ run }, work] = [execution(true), down(1)];
+    const [{ run }, work] = [execution(), down(1)];
     const code = (policy) => (x) => x.step("a", work, policy).catch(() => x.step("b", () => "fallback"));
     assert.deepEqual([await run(code(first)), await run(code(later))], [expected, expected]);
   }
@@ -152,7 +151,7 @@ test("a snooze uses no try and cannot be caught, and the tries count on in the n
     [{ maxAttempts: 3 }, 0, "third"],
     [{ maxAttempts: 3, maxElapsed: { seconds: 60n } }, 60_000, "second"],
   ]) {
-    const { run, journal } = execution(true);
+    const { run, journal } = execution();
     const work = failing(new Error("first"), new Snooze(7), new Error("second"), new Error("third"));
     const code = (x) => x.step("a", work, { retry }).catch(({ message }) => message);
     await assert.rejects(run(code), { delayMs: 7 });
@@ -161,15 +160,14 @@ test("a snooze uses no try and cannot be caught, and the tries count on in the n
   }
 });
 
-test("concurrent, nested and at-most-once steps pause in place, and record only their last error", async () => {
+test("concurrent and at-most-once steps pause in place, and record only their last error", async () => {
   const policy = { maxAttempts: 3 };
   const card = (x) => x.step("a", down(9), policy).catch(({ message }) => message);
   for (const [code, options] of [
     [(x) => Promise.all([card(x), x.step("b", () => {})]).then(([message]) => message)],
-    [(x) => x.step("b", () => card(x))],
     [card, { atMostOnce: true }],
   ]) {
-    const { run, journal } = execution(false, options);
+    const { run, journal } = execution(options);
     assert.equal(await run(code), "down 3");
     assert.deepEqual(
       journal.filter(({ name }) => name !== "b").map(({ error }) => error.message),
@@ -184,17 +182,10 @@ test("a step that pauses in place waits out a snooze, which uses no try", async 
   assert.deepEqual(await report(code), ["done", "done"]);
 });
 
-test("the next try of a step gets the results of its inner steps", async () => {
-  const [inner, outer] = [down(0), down(2)];
-  const code = (x) => x.step("outer", () => x.step("inner", inner).then(outer), { maxAttempts: 3 });
-  assert.deepEqual([await execution(false).run(code), inner.tries, outer.tries], ["done", 1, 3]);
-});
-
 test("a stop, a drain and the end of the handler end a pause in place, and record nothing", async () => {
-  for (const [option, errorClass, nested] of [
+  for (const [option, errorClass] of [
     ["signal", "AbortError"],
     ["draining", "raftsched.Shutdown"],
-    ["draining", "raftsched.Shutdown", true],
     ["neither", "TypeError"],
   ]) {
     const [controller, journal, work] = [new AbortController(), [], down(1)];
@@ -206,10 +197,9 @@ test("a stop, a drain and the end of the handler end a pause in place, and recor
         await nextTurn();
         if (option === "neither") throw new TypeError();
       };
-      await Promise.all([nested ? x.step("outer", card) : card(), x.step("b", other)]);
+      await Promise.all([card(), x.step("b", other)]);
     }
     const failure = await report(code, {
-      strict: !nested && option !== "neither",
       journal,
       [option]: controller.signal,
     });
@@ -219,7 +209,7 @@ test("a stop, a drain and the end of the handler end a pause in place, and recor
   }
 });
 
-test("a strict run that has failed begins no further try of a concurrent step", async () => {
+test("a run that has failed begins no further try of a concurrent step", async () => {
   const work = down(2);
   const code = (x) => Promise.all([x.step("a", work, { backoffMs: DAY_MS }), x.step("b", down(1))]);
   assert.deepEqual([(await report(code)).permanent, work.tries], [false, 1]);
@@ -235,18 +225,13 @@ test("a failure is permanent if a retry would exceed a step's policy, or only re
   const card = (x, options) => x.step("card", down(9), options);
   const undo = (x, work = down(0)) => x.step("undo", work);
   const wrap = (cause) => Promise.reject(new RangeError("wrapped", { cause }));
-  for (const [name, code, ifStrict, otherwise] of [
-    ["no policy", (x) => card(x), false, false],
-    ["last try", (x) => card(x, policy), true, true],
-    ["wrapped last try", (x) => card(x, policy).catch(wrap), true, true],
-    ["concurrent last try", (x) => Promise.all([card(x, policy), undo(x)]), true, true],
-    [
-      "concurrent, then undone",
-      (x) => Promise.all([card(x), x.step("b", down(0))]).finally(() => undo(x)),
-      false,
-      false,
-    ],
-    ["undone", (x) => card(x).finally(() => undo(x)), true, false],
+  for (const [name, code, expected] of [
+    ["no policy", (x) => card(x), false],
+    ["last try", (x) => card(x, policy), true],
+    ["wrapped last try", (x) => card(x, policy).catch(wrap), true],
+    ["concurrent last try", (x) => Promise.all([card(x, policy), undo(x)]), true],
+    ["concurrent, then undone", (x) => Promise.all([card(x), x.step("b", down(0))]).finally(() => undo(x)), false],
+    ["undone", (x) => card(x).finally(() => undo(x)), true],
     [
       "undone and wrapped",
       (x) =>
@@ -254,11 +239,10 @@ test("a failure is permanent if a retry would exceed a step's policy, or only re
           .finally(() => undo(x))
           .catch(wrap),
       true,
-      false,
     ],
-    ["undone last try", (x) => card(x, policy).finally(() => undo(x)), true, true],
-    ["failed compensation", (x) => card(x, policy).finally(() => undo(x, down(1))), false, false],
-    ["failed fallback", (x) => card(x).catch((error) => undo(x, down(1)).catch(() => wrap(error))), false, false],
+    ["undone last try", (x) => card(x, policy).finally(() => undo(x)), true],
+    ["failed compensation", (x) => card(x, policy).finally(() => undo(x, down(1))), false],
+    ["failed fallback", (x) => card(x).catch((error) => undo(x, down(1)).catch(() => wrap(error))), false],
     [
       "own error",
       (x) =>
@@ -266,27 +250,22 @@ test("a failure is permanent if a retry would exceed a step's policy, or only re
           .catch(() => undo(x))
           .then(() => wrap()),
       false,
-      false,
     ],
   ]) {
-    for (const strict of [true, false]) {
-      const { permanent, errorClass } = await report(code, { strict });
-      assert.deepEqual([permanent, errorClass], [strict ? ifStrict : otherwise, "RangeError"], `${name}, ${strict}`);
-    }
+    const { permanent, errorClass } = await report(code);
+    assert.deepEqual([permanent, errorClass], [expected, "RangeError"], name);
   }
 });
 
 test("a last try's error is permanent in a later run too", async () => {
-  for (const strict of [true, false]) {
-    const [journal, work, undo] = [[], down(9), down(1)];
-    const code = (x) => x.step("card", work, { maxAttempts: 1 }).finally(() => x.step("undo", undo));
-    assert.equal((await report(code, { strict, journal })).permanent, false);
-    assert.deepEqual([(await report(code, { strict, journal })).permanent, work.tries], [true, 1]);
-  }
+  const [journal, work, undo] = [[], down(9), down(1)];
+  const code = (x) => x.step("card", work, { maxAttempts: 1 }).finally(() => x.step("undo", undo));
+  assert.equal((await report(code, { journal })).permanent, false);
+  assert.deepEqual([(await report(code, { journal })).permanent, work.tries], [true, 1]);
 });
 
 test("a test gets the handler's own error, and the log says why it is final", async () => {
-  const { run, lines } = execution(true);
+  const { run, lines } = execution();
   const code = (x) => x.step("card", down(1), { errors: [RangeError] }).finally(() => x.step("undo", () => {}));
   await assert.rejects(run(code), new RangeError("down 1"));
   assert.match(lines.join(), /RangeError: down 1 \(the error of the step "card" is final.*option retry/);

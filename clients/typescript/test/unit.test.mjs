@@ -56,7 +56,8 @@ test("unknown names and wrong types are refused at every depth", async () => {
     ["tls.ca", () => new Client({ tls: { ca: "" } })],
     ["queues", () => new Worker({ queues: "mail" })],
     ["handle", () => new Worker().handle("a", () => {})],
-    ["strict", () => new Worker().handle("a", text, () => {}, { strict: 1 })],
+    ["strict", () => new Worker().handle("a", text, () => {}, { strict: true })],
+    ["strict", () => task("a", { strict: false })],
     ["errors", () => testExecution().step("a", () => {}, { errors: ["TypeError"] })],
     ["ttl", () => testExecution().dedup(text, () => "", { ttl: 1 })],
   ]) {

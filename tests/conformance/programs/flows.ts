@@ -151,6 +151,6 @@ const worker = new Worker({
   logger: { info: console.error, warn: console.error },
 });
 worker.handle("plain", text, interpret);
-worker.handle("strict", text, interpret, { strict: true });
+worker.handle("strict", text, interpret);
 await worker.run();
 process.stdin.destroy();

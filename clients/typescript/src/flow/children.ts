@@ -19,7 +19,7 @@ import type { Run } from "./run.js";
 /** An array, a generator or a stream, but not a string. */
 export type Items<T> = (Iterable<T> | AsyncIterable<T>) & object;
 
-/** A child has ended without success. `Children.results` throws this, and so does the wait of a strict handler. */
+/** A child has ended without success. `Children.results` throws this, and so does `Execution.wait`. */
 export class ChildFailed extends PermanentError {
   override name = "raftsched.ChildFailed";
 
@@ -54,7 +54,6 @@ export class Children<R> {
    */
   async *results(): AsyncGenerator<R> {
     const { spawn, results } = this.#entry;
-    this.#run.unhandled.onNoticed(spawn);
     let count = 0;
     for await (const child of this.#hasSucceeded ? results : list(this.#run, spawn, { withResults: true })) {
       if (child.state === JobState.DEAD_LETTER) throw errorOf(this.#run, spawn, child);
@@ -70,7 +69,6 @@ export class Children<R> {
 
   /** Yields the children that have ended without success, with their positions and errors. */
   async *failed(): AsyncGenerator<Child> {
-    this.#run.unhandled.onNoticed(this.#entry.spawn);
     if (!this.#hasSucceeded) yield* list(this.#run, this.#entry.spawn, { failedOnly: true });
   }
 
@@ -80,8 +78,7 @@ export class Children<R> {
     const { spawn, name } = this.#entry;
     // A `catch` or `finally` block also runs when the handler leaves for a wait.
     run.admit();
-    if (run.settings.strict) run.overlaps.refuseDuringStep("cancel");
-    run.unhandled.onNoticed(spawn);
+    run.overlaps.refuseDuringStep("cancel");
     if ((await run.reach({ type: JournalEntryType.CANCEL, name })).settled) return;
     await run.call(ChildService.method.cancelChildren, { ...run.lease, spawn });
     run.journal.onRecorded();
@@ -93,7 +90,7 @@ export class Children<R> {
   }
 }
 
-/** Returns the error of a strict wait that has found failed children in these spawns. */
+/** Returns the error of a wait that has found failed children in these spawns. */
 export async function failureOfWait(run: Run, spawns: number[]): Promise<ChildFailed> {
   for (const spawn of spawns) {
     const failed = await firstFailed(run, spawn);

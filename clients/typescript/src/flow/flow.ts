@@ -3,7 +3,7 @@
 import { status } from "@grpc/grpc-js";
 import type { NewJob } from "../client.js";
 import { invalid } from "../errors.js";
-import { FinalFailure, failureOf, PermanentError, Shutdown, Snooze, Suspended, WaitTimeout } from "../failures.js";
+import { FinalFailure, failureOf, PermanentError, Snooze, Suspended, WaitTimeout } from "../failures.js";
 import {
   ChildService,
   type JournalEntry,
@@ -28,7 +28,7 @@ export interface WaitOptions {
   timeoutMs?: number;
   /** Ends the wait as soon as one child has failed. The others continue, unless the handler cancels them. */
   failFast?: boolean;
-  /** Declares that children may fail. A strict handler then gets no ChildFailed from this wait. */
+  /** Declares that children may fail. The wait then throws no ChildFailed. */
   allowFailures?: boolean;
 }
 
@@ -43,7 +43,6 @@ export class Flow {
   #uploads = 0;
   /** The next wait for children covers the spawns with afterSpawn < number <= throughSpawn. */
   readonly #spawns = { afterSpawn: 0, throughSpawn: 0 };
-  readonly #spawnKeys = new Map<number, string>();
   /** Counts the waits that have had an outcome, by what they waited for. */
   readonly #repeats = new Map<string, number>();
   readonly #patches = new Map<string, Promise<boolean>>();
@@ -61,7 +60,6 @@ export class Flow {
         ? { spawn: settled.spawn, count: settled.children?.total ?? 0 }
         : await within(this.#run, () => this.#upload(key, pagesOf(items, describe), overlap));
       this.#spawns.throughSpawn = Math.max(this.#spawns.throughSpawn, spawn);
-      this.#spawnKeys.set(spawn, key);
       return new Children(this.#run, { spawn, name: key, results: settled?.results ?? [] }, count, decode);
     });
   }
@@ -73,8 +71,7 @@ export class Flow {
       const entry = await this.#outcomeOf(target, options, "all children ended");
       const { children, failedSpawns } = entry;
       if (!children?.unfinished) this.#spawns.afterSpawn = target.throughSpawn;
-      if (options.allowFailures) for (const spawn of failedSpawns) this.#run.unhandled.onNoticed(spawn);
-      else if (failedSpawns.length && this.#run.settings.strict) {
+      if (failedSpawns.length && !options.allowFailures) {
         this.#run.unhandled.onFailed(entry, entry.handled);
         throw await failureOfWait(this.#run, failedSpawns);
       }
@@ -103,7 +100,6 @@ export class Flow {
       const repeat = this.#repeats.get(identity) ?? 0;
       await sleep(this.#run, SLEEP_SIGNAL, repeat, timeoutMs);
       this.#repeats.set(identity, repeat + 1);
-      this.#run.unhandled.onWait([]);
     });
   }
 
@@ -123,7 +119,10 @@ export class Flow {
     }
     await this.#close();
     if (run.ended) throw run.ended;
-    await (run.settings.strict ? this.#checkReturn() : this.#checkReturn().catch((error) => this.#logUnsent(error)));
+    if (this.endsEarly) return;
+    await run.read();
+    const skipped = run.journal.skippedByReturn();
+    if (skipped) throw run.endAsMismatch(skipped, "returned", "declare an early return with endEarly()");
   }
 
   /** Ends a run whose handler has thrown. Resolves to the error to report, and never rejects. */
@@ -136,60 +135,33 @@ export class Flow {
     run.end(lateCall());
     let failure = thrown;
     try {
-      const { steps: unhandledSteps, spawns: unhandledSpawns, unrecognized, final } = run.unhandled.behind(thrown);
-      if (final && !unrecognized) failure = asFinal(thrown, final);
+      const { steps: unhandledSteps, spawns: unhandledSpawns, final } = run.unhandled.behind(thrown);
+      if (final) failure = asFinal(thrown, final);
       if (unhandledSteps.length || unhandledSpawns.length) {
         await run.call(ChildService.method.amendJournal, { ...run.lease, unhandledSteps, unhandledSpawns });
       }
-      if (!unrecognized) return thrown instanceof Snooze ? await this.#checkSnooze(thrown, unhandledSteps) : failure;
-      // The handler is not at fault, so it gets an original error again without using an attempt.
-      const text = `the step "${unrecognized}" runs again, since its error's class is unknown; add the option errors`;
-      await run.warn(text);
-      return new Snooze(1, text);
+      return thrown instanceof Snooze ? this.#checkSnooze(thrown, unhandledSteps) : failure;
     } catch (error) {
       this.#logUnsent(error);
       return failure;
     }
   }
 
-  /**
-   * `Promise.all` rejects while its other steps are in progress, and a retry would repeat those. Only a strict run
-   * waits for them, because another handler may rely on `Promise.race` to abandon a step that hangs. A run
-   * that hands over lets its steps finish too (rule J5).
-   */
+  /** `Promise.all` rejects while its other steps are in progress, and a retry would repeat those. */
   #close(): Promise<void> {
-    const run = this.#run;
-    run.close();
-    return (run.settings.strict || run.ended instanceof Shutdown ? this.steps.called : this.steps.unclaimed).ended();
+    this.#run.close();
+    return this.steps.called.ended();
   }
 
   /** Applies rule J11, and returns the error to report. */
-  async #checkSnooze(snooze: Snooze, reopenedSteps: string[]): Promise<Error> {
+  #checkSnooze(snooze: Snooze, reopenedSteps: string[]): Error {
     const { unhandled, settings } = this.#run;
     const call = unhandled.finalFailure(reopenedSteps);
     if (!call || unhandled.hasCallSnoozed || settings.execution.draining.aborted) return snooze;
     const text =
       `the handler may snooze forever, because it has gone past the failure of ${call}, which every later run gets ` +
       "again; repeat that call in a loop with a wait, or snooze inside a step";
-    if (settings.strict) return new PermanentError(text);
-    await this.#run.warn(text);
-    return snooze;
-  }
-
-  async #checkReturn(): Promise<void> {
-    const run = this.#run;
-    if (!this.endsEarly) {
-      await run.read();
-      const skipped = run.journal.skippedByReturn();
-      if (skipped) await run.onSkipped(skipped, "returned", "declare an early return with endEarly()");
-    }
-    const [ignored] = run.unhandled.ignoredSpawns;
-    if (!ignored) return;
-    const spawn = JSON.stringify(this.#spawnKeys.get(ignored) ?? ignored);
-    await run.warn(
-      `the handler has ignored a failed child of the spawn ${spawn}; ` +
-        "read results() or failed(), or wait with allowFailures",
-    );
+    return new PermanentError(text);
   }
 
   #logUnsent(error: unknown): void {
@@ -246,7 +218,6 @@ export class Flow {
     const { settled } = await this.#run.reach({ type: Type.WAIT, ...target, repeat });
     const entry = settled ?? (await this.#check(target, repeat, timeout));
     this.#repeats.set(identity, repeat + 1);
-    this.#run.unhandled.onWait(entry.failedSpawns);
     if (entry.outcome === JournalOutcome.TIMED_OUT) {
       this.#run.unhandled.onFailed(entry, entry.handled);
       throw new WaitTimeout(`the wait has timed out before ${event}`);
@@ -258,8 +229,7 @@ export class Flow {
   async #check({ signals = [], ...spawns }: WaitTarget, repeat: number, timeout: ReturnType<typeof duration>) {
     const run = this.#run;
     const [signal, ...otherSignals] = signals;
-    const { strict } = run.settings;
-    const request = { ...run.lease, ...spawns, signal, otherSignals, repeat, timeout, strict };
+    const request = { ...run.lease, ...spawns, signal, otherSignals, repeat, timeout, strict: true };
     const { outcome, entry } = await run.call(ChildService.method.checkWait, request);
     if (outcome === WaitOutcome.SUSPEND) throw run.end(new Suspended());
     run.journal.onRecorded(entry);

@@ -41,11 +41,6 @@ export class Overlaps {
     }
   }
 
-  /** Allows another call of a step that has succeeded, because the step around it is tried again. */
-  allowAgain(step: string): void {
-    this.#used.delete(`step "${step}"`);
-  }
-
   refuseDuringStep(kind: string): void {
     if (!this.active.step) return;
     throw new PermanentError(`a ${kind} is not allowed during a step, because later runs skip the step`);

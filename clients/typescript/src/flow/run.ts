@@ -9,7 +9,6 @@ import { type FailureReport, JournalMismatch, PermanentError, Snooze } from "../
 import { ChildService, type JournalEntry, JournalEntryType } from "../gen/raftsched/v1/child_pb.js";
 import type { ClaimRequestSchema, ClaimResponse, CompleteRequestSchema } from "../gen/raftsched/v1/dedup_pb.js";
 import type { JobKind } from "../gen/raftsched/v1/worker_pb.js";
-import { mask } from "../masking.js";
 import { AnswerOrder } from "./answer-order.js";
 import { type Call, describe, isSettled, Journal } from "./journal.js";
 import { Overlaps } from "./overlaps.js";
@@ -40,7 +39,6 @@ export interface RunSettings {
     readonly draining: AbortSignal;
   };
   readonly cluster: Cluster;
-  readonly strict: boolean;
   /** Whether earlier runs have written to the journal. */
   readonly hasEntries: boolean;
   /** Set in a handler's test, where a step's pause takes no time. */
@@ -62,15 +60,13 @@ export class Run {
   readonly lease: { executionId: bigint; token: bigint };
   readonly overlaps = new Overlaps();
   readonly order = new AnswerOrder();
-  readonly unhandled: Unhandled;
+  readonly unhandled = new Unhandled();
   #reading?: Promise<void>;
-  #warning?: Promise<unknown>;
   /** Aborts when the run is ended or abandons its steps. The first pause makes it. */
   #over?: AbortController;
 
   constructor(readonly settings: RunSettings) {
     this.lease = { executionId: settings.execution.id, token: settings.execution.token };
-    this.unhandled = new Unhandled(settings.strict);
   }
 
   /** A call without an answer ends the run, because it may have taken effect (rule J4). */
@@ -129,8 +125,8 @@ export class Run {
     // Meanwhile, the other calls of a `Promise.all` reach their entries.
     await this.order.turn();
     const skipped = this.journal.skippedBefore(entry);
-    if (skipped) await this.onSkipped(skipped, `come to ${describe(call)}`, "change a flow's code with patched()");
-    const patch = !entry && this.settings.strict && this.journal.unknownPatch(Date.now());
+    if (skipped) throw this.endAsMismatch(skipped, `come to ${describe(call)}`, "change a flow's code with patched()");
+    const patch = !entry && this.journal.unknownPatch(Date.now());
     if (patch) this.end(new Snooze(OLD_CODE_SNOOZE_MS, `this worker's code lacks ${describe(patch)}`));
     if (this.ended) throw this.ended;
     if (call.type !== JournalEntryType.STEP && call.type !== JournalEntryType.PATCH) this.settings.onAttemptsReset?.();
@@ -138,21 +134,11 @@ export class Run {
   }
 
   /** Applies rule J7 to a run that has left its journal. */
-  async onSkipped(entry: JournalEntry, action: string, advice: string): Promise<void> {
+  endAsMismatch(entry: JournalEntry, action: string, advice: string): unknown {
     const skipped = `${describe(entry)}, which is entry ${entry.position} of its journal`;
     const text = `the handler has ${action} without reaching ${skipped}; decide branches in steps, and ${advice}`;
-    if (!this.settings.strict) return this.warn(text);
     const isOldCode = this.journal.hasMissedRecentPatch(entry, Date.now());
-    throw this.end(isOldCode ? new Snooze(OLD_CODE_SNOOZE_MS, text) : new JournalMismatch(text));
-  }
-
-  /** Logs and stores the run's first warning. */
-  async warn(text: string): Promise<void> {
-    if (!this.#warning) {
-      this.log(text);
-      this.#warning = this.call(ChildService.method.amendJournal, { ...this.lease, warning: mask(text) });
-    }
-    await this.#warning.catch((error) => Promise.reject(this.end(error)));
+    return this.end(isOldCode ? new Snooze(OLD_CODE_SNOOZE_MS, text) : new JournalMismatch(text));
   }
 
   log(text: string): void {

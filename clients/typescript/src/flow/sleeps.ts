@@ -23,7 +23,7 @@ export function timeoutMsOf(end: { durationMs: number } | { time: Date }): numbe
 export async function sleep(run: Run, signal: string, repeat: number, timeoutMs: number): Promise<void> {
   if ((await run.reach({ type: JournalEntryType.WAIT, signals: [signal], repeat })).settled) return;
   const timeout = duration("durationMs", timeoutMs);
-  const request = { ...run.lease, signal, repeat, timeout, strict: run.settings.strict };
+  const request = { ...run.lease, signal, repeat, timeout, strict: true };
   const { outcome, entry } = await run.call(ChildService.method.checkWait, request);
   if (outcome === WaitOutcome.SUSPEND) throw run.end(new Suspended());
   run.journal.onRecorded(entry);

@@ -1,15 +1,13 @@
 /** Stores what a step has thrown, and rebuilds it (rule J3). JavaScript cannot find a class by its name. */
 
 import { inspect } from "node:util";
-import { RaftschedError } from "../errors.js";
-import { failureOf, isError, PermanentError, RetryAfter, type RetryRules, rebuiltErrors } from "../failures.js";
+import { failureOf, isError, type RetryRules, rebuiltErrors } from "../failures.js";
 import type { StepError } from "../gen/raftsched/v1/child_pb.js";
 import { mask } from "../masking.js";
 import { parseIfJson } from "../values.js";
 
 const MAX_MESSAGE_BYTES = 4 << 10;
 const MAX_DETAILS_BYTES = 16 << 10;
-const MAX_SEEN_CLASSES = 1_000;
 /** Values that are nested deeper or are longer are omitted. The first limits with which an error fits are used. */
 const LIMITS = [
   { depth: 5, length: 8_000 },
@@ -19,10 +17,6 @@ const LIMITS = [
 ];
 /** The properties in which errors carry credentials, above all those of HTTP clients. */
 const SECRET = /^(auth|config|headers|options|req|request)$|(authorization|cookies?|password|secret|token|api.?key)$/i;
-const BUILT_IN: ErrorClass[] = [
-  ...[AggregateError, DOMException, EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError],
-  ...[PermanentError, RaftschedError, RetryAfter],
-];
 
 export type ErrorClass = abstract new (...parameters: never[]) => Error;
 export type StoredError = Pick<StepError, "message" | "errorClass" | "details">;
@@ -46,9 +40,6 @@ interface Details {
   /** An error's properties, or else the thrown value itself. */
   properties?: unknown;
 }
-
-/** The prototypes of the errors that steps have thrown in this process, by the names of all their classes. */
-const seen = new Map<string, object>();
 
 /** What a step's retry policy has decided about a failed try. It is stored with the error (rule J14). */
 export interface Verdict {
@@ -79,8 +70,8 @@ export function storeError(thrown: unknown, { pauseMs, isLastTry }: Verdict = {}
   }
 }
 
-/** For a strict handler, the result depends only on the arguments, so that it is the same in every process. */
-export function rebuildError(stored: StoredError, listed: readonly ErrorClass[], strict: boolean) {
+/** The result depends only on the arguments, so that it is the same in every process. */
+export function rebuildError(stored: StoredError, listed: readonly ErrorClass[]): Error {
   const { errorClass, message } = stored;
   // The SDK of another language writes other details.
   const details = (parseIfJson(stored.details) as { $error?: Details } | undefined)?.$error ?? {
@@ -88,13 +79,10 @@ export function rebuildError(stored: StoredError, listed: readonly ErrorClass[],
     className: errorClass,
     name: errorClass,
   };
-  if (!strict && details.name === undefined) return { error: revive(details.properties), lacksClass: false };
-  const error = errorOf({ ...details, message });
-  const isListed = listed.some((one) => error instanceof one);
-  return { error, lacksClass: !isListed && error.constructor.name !== details.className };
+  return errorOf({ ...details, message });
 
   function errorOf(details: Details): Error {
-    const prototype = prototypeOf(details, listed, strict);
+    const prototype = prototypeOf(details, listed);
     const name = (prototype && details.name) ?? details.rules.errorClass;
     // No constructor of the application is called, because its parameters are unknown.
     const error = prototype === DOMException.prototype ? new DOMException(details.message, name) : new Error();
@@ -118,29 +106,16 @@ export function rebuildError(stored: StoredError, listed: readonly ErrorClass[],
   }
 }
 
-function prototypeOf(
-  { rules, className }: Details,
-  listed: readonly ErrorClass[],
-  strict: boolean,
-): object | undefined {
-  const names = classesOf(rules);
-  const nearest = (classes: readonly ErrorClass[]) =>
-    [className, ...names].flatMap((name) => classes.filter((one) => one.name === name))[0]?.prototype;
-  if (strict) return nearest(listed);
-  return seen.get(names.join()) ?? nearest([...listed, ...BUILT_IN, ...(className === "Error" ? [Error] : [])]);
-}
-
-function classesOf({ errorClass, errorBases }: RetryRules) {
-  return [errorClass, ...errorBases];
+/** Returns that of the most specific listed class. */
+function prototypeOf({ rules, className }: Details, listed: readonly ErrorClass[]): object | undefined {
+  const names = [className, rules.errorClass, ...rules.errorBases];
+  return names.flatMap((name) => listed.filter((one) => one.name === name))[0]?.prototype;
 }
 
 function detailsOf(thrown: unknown, limits: (typeof LIMITS)[number], parents: unknown[]): Details {
   const { errorClass, errorBases, permanent, retryAfterMs } = failureOf(thrown);
   const rules = { errorClass, errorBases, permanent, retryAfterMs };
   if (!isError(thrown)) return { rules, properties: jsonPartOf(thrown, parents) };
-  if (!rebuiltErrors.has(thrown) && seen.size < MAX_SEEN_CLASSES) {
-    seen.set(classesOf(rules).join(), Object.getPrototypeOf(thrown));
-  }
   const { name: _name, message: _message, stack: _stack, ...properties } = propertiesOf(thrown, parents);
   return { rules, className: thrown.constructor.name, name: mask(String(thrown.name)), properties };
 

@@ -40,8 +40,6 @@ interface Step {
   readonly errors: readonly ErrorClass[];
   readonly overlap: Overlap;
   readonly mayBeInner: boolean;
-  /** Whether a step's function or a spawn's iterable has called it. */
-  readonly nested: boolean;
 }
 
 /** How a claimed step has ended if it has neither a result nor an error for the handler. */
@@ -50,8 +48,6 @@ type Interruption = "slept" | "handing over";
 export class Steps {
   /** The steps that the handler has called, until they have ended. */
   readonly called = new Pending();
-  /** The steps that may still add an entry to the journal. */
-  readonly unclaimed = new Pending();
   /** The steps that were allowed to begin, until their outcomes are stored. */
   readonly #begun = new Pending();
   /**
@@ -59,8 +55,6 @@ export class Steps {
    * it, because the sleep may suspend the run, and because they come after its entries in the journal.
    */
   readonly #sleeping = new Pending();
-  /** The names of the steps that have succeeded and may be inner ones, in the order of their ends. */
-  readonly #innerSuccesses: string[] = [];
   /** Counts each name's errors that are in the journal. */
   readonly #repeats = new Map<string, number>();
   /**
@@ -80,9 +74,8 @@ export class Steps {
     const { run, mayBeInside: mayBeInner } = this;
     checkName("step", name);
     run.admit(mayBeInner);
-    const nested = isWithin(this) || isWithin(run);
-    if (nested && run.settings.strict) {
-      const refused = `a strict handler cannot call the step "${name}" inside another step or a spawn`;
+    if (isWithin(this) || isWithin(run)) {
+      const refused = `the step "${name}" cannot be called inside another step or a spawn`;
       const advice = "call it from the handler itself";
       throw run.end(new PermanentError(`${refused}, because a later run could skip it unnoticed: ${advice}`));
     }
@@ -99,17 +92,15 @@ export class Steps {
         errors: errors ?? [],
         overlap,
         mayBeInner,
-        nested,
       };
       for (;;) {
-        const { entry, settled } = await this.unclaimed.add(this.#reach(step));
+        const { entry, settled } = await this.#reach(step);
         answer = settled;
         const result = settled ? this.#recall(step, settled) : await this.#begin(step, entry);
         if (result !== "slept") return result;
       }
     });
     const result = await this.called.add(outcome).finally(() => answer && run.order.turn(answer));
-    if (mayBeInner && !run.settings.strict) this.#innerSuccesses.push(name);
     run.unhandled.supersede({ type: JournalEntryType.STEP, name });
     try {
       // The first run decodes the value too, so that it sees what later runs will see.
@@ -140,27 +131,16 @@ export class Steps {
       : reaching;
   }
 
-  /**
-   * The journal decides whether a failure is followed by a pause and another try, whatever the step's policy is now.
-   *
-   * A handler that is not strict may have called the step again because it recognized the error's class. If this
-   * process lacks that class, the call continues with the next of those tries.
-   */
+  /** The journal decides whether a failure is followed by a pause and another try, whatever the step's policy is now. */
   async #passEarlierTries(step: Step): ReturnType<Run["reach"]> {
     for (; ; step.repeat++) {
       const found = await this.run.reach({ type: JournalEntryType.STEP, name: step.name, repeat: step.repeat });
       // This run does not make the call that got this failure (rule J1).
       if (found.entry && this.run.journal.isInSettledCall(found.entry) && !this.run.overlaps.active.spawn) continue;
       const { pauseMs } = verdictOf(found.settled?.error);
-      if (pauseMs !== undefined) {
-        step.tries.add(pauseMs, found.settled?.startTime && timestampMs(found.settled.startTime));
-        await this.#sleep(step, pauseMs);
-        continue;
-      }
-      const wasRetried = found.settled?.handled && !this.run.journal.newestSteps.get(step.name)?.handled;
-      if (!wasRetried || this.run.settings.strict) return found;
-      if (!rebuildError(found.settled?.error as StoredError, step.errors, false).lacksClass) return found;
-      step.tries = new Tries();
+      if (pauseMs === undefined) return found;
+      step.tries.add(pauseMs, found.settled?.startTime && timestampMs(found.settled.startTime));
+      await this.#sleep(step, pauseMs);
     }
   }
 
@@ -171,19 +151,19 @@ export class Steps {
     );
   }
 
-  #recall({ name, repeat, errors, nested }: Step, { outcome, value, error, concurrent }: JournalEntry): Uint8Array {
+  #recall({ name, repeat, errors }: Step, { outcome, value, error, concurrent }: JournalEntry): Uint8Array {
     if (outcome === JournalOutcome.DONE) return value;
     if (outcome === JournalOutcome.RESULT_LOST) {
       throw this.run.end(new PermanentError(`the step "${name}" has taken effect, but ${error?.message}`));
     }
-    const rebuilt = rebuildError(error as StoredError, errors, this.run.settings.strict);
+    const rebuilt = rebuildError(error as StoredError, errors);
     this.#repeats.set(name, repeat + 1);
-    this.run.unhandled.onStepFailed({ ...rebuilt, name, concurrent, nested, isLastTry: verdictOf(error).isLastTry });
-    throw rebuilt.error;
+    this.run.unhandled.onStepFailed({ error: rebuilt, name, concurrent, isLastTry: verdictOf(error).isLastTry });
+    throw rebuilt;
   }
 
   async #begin(step: Step, entry?: JournalEntry): Promise<Uint8Array | "slept"> {
-    const { execution, strict } = this.run.settings;
+    const { execution } = this.run.settings;
     if (execution.signal.aborted) throw this.run.end(execution.signal.reason);
     // The handler has ended while the sleep before this try was being checked.
     if (this.run.closed && step.tries.count) throw lateCall();
@@ -191,17 +171,15 @@ export class Steps {
       const outcome = await this.#begun.add(this.#perform(step, entry));
       if (outcome !== "handing over") return outcome;
     }
-    // An inner step must not wait for the step around it.
-    if (strict || !step.mayBeInner) await this.#begun.ended();
+    await this.#begun.ended();
     throw this.run.end(new Shutdown());
   }
 
   async #perform(step: Step, entry?: JournalEntry): Promise<Uint8Array | Interruption> {
     if (entry?.concurrent) step.overlap.concurrent = true;
-    const remembered = await this.unclaimed.add(this.#claim(step, entry));
+    const remembered = await this.#claim(step, entry);
     if (remembered) return remembered;
     for (;;) {
-      const innerBefore = this.#innerSuccesses.length;
       const tried = await this.#work(step).then(
         (value) => ({ value }),
         (thrown: unknown) => ({ thrown }),
@@ -211,7 +189,6 @@ export class Steps {
         ? this.#pause(step, step.policy, tried.thrown)
         : this.#fail(step, tried.thrown));
       if (interruption) return interruption;
-      for (const name of this.#innerSuccesses.slice(innerBefore)) this.run.overlaps.allowAgain(name);
     }
   }
 
@@ -222,7 +199,7 @@ export class Steps {
     const error = unwrapShutdown(thrown);
     if (run.ended || signal.aborted) return this.#fail(step, thrown);
     if (error instanceof Shutdown) return "handing over";
-    const isInPlace = step.overlap.concurrent || step.nested || !!job.atMostOnceGraceMs || run.closed;
+    const isInPlace = step.overlap.concurrent || !!job.atMostOnceGraceMs || run.closed;
     const isSnooze = error instanceof Snooze;
     // A test that skips pauses would never reach the time for which the step is waiting.
     if (isSnooze && (!isInPlace || run.settings.skipsPauses)) throw run.end(error);
@@ -235,7 +212,7 @@ export class Steps {
       run.settings.onRetry?.(`${which} has failed, and the next follows in ${pauseMs} ms`, failure);
     }
     if (!isInPlace) {
-      await this.unclaimed.add(this.#sleeping.add(this.#recordAndSleep(step, thrown, pauseMs)));
+      await this.#sleeping.add(this.#recordAndSleep(step, thrown, pauseMs));
       return "slept";
     }
     await run.pause(pauseMs);
@@ -290,17 +267,17 @@ export class Steps {
   }
 
   async #fail(step: Step, original: unknown, isLastTry?: true): Promise<never> {
-    const { name, repeat, errors, overlap, nested } = step;
-    const { strict, execution } = this.run.settings;
+    const { name, repeat, errors, overlap } = step;
+    const { execution } = this.run.settings;
     const isSnooze = unwrapShutdown(original) instanceof Snooze;
     this.run.unhandled.hasCallSnoozed ||= isSnooze;
     if (this.run.ended || execution.signal.aborted || isSnooze) throw original;
     const stored = storeError(original, { isLastTry });
     await this.#complete(step, { error: stored });
     this.#repeats.set(name, repeat + 1);
-    const error = strict ? rebuildError(stored, errors, strict).error : original;
-    if (strict && isError(original)) (error as Error).stack = original.stack;
-    this.run.unhandled.onStepFailed({ name, error, original, concurrent: overlap.concurrent, nested, isLastTry });
+    const error = rebuildError(stored, errors);
+    if (isError(original)) error.stack = original.stack;
+    this.run.unhandled.onStepFailed({ name, error, original, concurrent: overlap.concurrent, isLastTry });
     throw error;
   }
 
@@ -315,9 +292,9 @@ export class Steps {
     if (!failure.error) this.run.settings.onAttemptsReset?.();
   }
 
-  #requestOf({ name, repeat, overlap, nested }: Step, failure = {}) {
+  #requestOf({ name, repeat, overlap }: Step, failure = {}) {
     const { id, job, idempotencyKey, token } = this.run.settings.execution;
-    const step = { executionId: id, repeat, nested, ...overlap, ...failure };
+    const step = { executionId: id, repeat, ...overlap, ...failure };
     return { namespace: job.namespace, key: `${idempotencyKey}/step/${name}`, token, step };
   }
 }

@@ -77,7 +77,6 @@ export class Attempt implements AttemptState {
     this.flow = new Flow({
       execution: this.execution,
       cluster: backend,
-      strict: !!handlers.byName.get(this.execution.job.handler)?.strict,
       hasEntries: this.hasEntries,
       log: (text) => handlers.log("warn", text),
       onAttemptsReset: () => this.states.resetAttempts(this.index),

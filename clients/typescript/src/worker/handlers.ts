@@ -17,7 +17,6 @@ export type ErrorHook = (error: unknown, execution: Execution) => unknown;
 export interface Handler {
   payload: Decoder<unknown>;
   result?: Decoder<unknown>;
-  strict?: boolean;
   keepSuccessOutput?: boolean;
   run(payload: unknown, execution: Execution): unknown;
 }

@@ -34,12 +34,11 @@ export function testCluster(keys: Map<string, Uint8Array>, journal: JournalEntry
 
   function recordStep(
     key: string,
-    call: Partial<Pick<JournalEntry, "repeat" | "concurrent" | "nested">>,
+    call: Partial<Pick<JournalEntry, "repeat" | "concurrent">>,
     fields: Partial<JournalEntry>,
   ) {
     const entry = entryOf({ type: Type.STEP, name: key.replace(/^.*?\/step\//, ""), repeat: call.repeat });
     entry.concurrent ||= !!call.concurrent;
-    entry.nested = !!call.nested;
     if (fields.outcome !== Outcome.PENDING) entry.endTime = timestampFromMs(++lastEndMs);
     if (fields.outcome === Outcome.FAILED) failed.push(entry);
     Object.assign(entry, { error: undefined }, fields);

@@ -34,8 +34,6 @@ export interface TestOptions {
   keys?: Map<string, Uint8Array>;
   /** Receives the steps, sleeps and patches. Attempts that get the same array are runs of one execution. */
   journal?: JournalEntry[];
-  /** Default: as the handler is registered, and false in `testExecution`. */
-  strict?: boolean;
   signal?: AbortSignal;
   draining?: AbortSignal;
   /** Becomes `execution.client`. It needs only the methods that the handler calls. */
@@ -53,7 +51,6 @@ const TEST_OPTIONS: Shape<TestOptions> = {
   upstreams: "an object",
   keys: "an object",
   journal: "a list",
-  strict: "a boolean",
   signal: "an AbortSignal",
   draining: "an AbortSignal",
   client: "an object",
@@ -134,7 +131,6 @@ function runOf(
   const flow: Flow = new Flow({
     execution,
     cluster: backend,
-    strict: options.strict ?? !!handlers?.byName.get(handler)?.strict,
     skipsPauses: true,
     hasEntries: !!options.journal?.length,
     log: (text) => (handlers ? handlers.log("warn", text) : process.emitWarning(text)),

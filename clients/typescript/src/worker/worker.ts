@@ -91,9 +91,8 @@ export class Worker {
     const [run, options = {}] = rest as [Handler["run"], HandlerOptions?];
     checkOptions(options, HANDLER_OPTIONS);
     const { handler, payload, result, defaults } = task;
-    const strict = options.strict ?? task.strict;
     const keepSuccessOutput = options.keepSuccessOutput ?? task.keepSuccessOutput;
-    this.#add(handler, { payload, result, run, strict, keepSuccessOutput }, defaults?.queue);
+    this.#add(handler, { payload, result, run, keepSuccessOutput }, defaults?.queue);
     const limits = limitsOf(task);
     if (hasAny(limits)) this.#handlers.limits.set(handler, limits);
     return this;
