@@ -63,7 +63,7 @@ async def import_stock(context: Context) -> dict[str, int]:
     raise ValueError("bad row")
 
 
-@app.handler("orders.fulfil", strict=False)
+@app.handler("orders.fulfil")
 async def fulfil(context: Context) -> None:
     """Has a child that succeeds, one that fails, and one that waits for a signal."""
     broken = JobSpec("warehouse.step", payload={"missing": "weight"}, retry=RetryPolicy(max_attempts=1))
@@ -81,27 +81,27 @@ async def poll(_context: Context) -> None:
     raise Snooze(3600)
 
 
-@app.handler("orders.refund", strict=True)
+@app.handler("orders.refund")
 def refund(context: Context) -> None:
     context.step("reserve", str)
     if not isinstance(context.wait(signal="amount"), int):
         raise PermanentError("the amount is no number")
 
 
-@app.handler("orders.ship", strict=True)
+@app.handler("orders.ship")
 def ship(context: Context) -> None:
     """Fails until the file of the payload's `label` exists."""
     context.step("reserve", str)
     context.step("label", Path(context.json()["label"]).read_text)
 
 
-@app.handler("orders.remind", strict=True)
+@app.handler("orders.remind")
 def remind(context: Context) -> None:
     context.sleep(0)
     context.with_retry(RetryPolicy(initial_backoff=3600)).step("parse", int, "x")
 
 
-@app.handler("orders.checkout", strict=True)
+@app.handler("orders.checkout")
 def checkout(context: Context) -> None:
     """Handles the failures of a step and of a child, and waits for two signals. The signal "cancelled" fails it."""
 

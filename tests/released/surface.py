@@ -146,9 +146,9 @@ REMOVED = {
 }
 # Only the SDK constructs `Children`. `App` now names what its `**settings` took, which "call Worker" checks.
 _UNCHECKED_CONSTRUCTORS = {"call Children", "call App"}
+_REMOVED_PARAMETERS = {"strict"}
 # The parameters whose defaults 2.0 has changed, as its changelog announces.
 _NEW_DEFAULTS = {
-    **{f"call Worker.{method}": ("strict",) for method in ("task", "handler", "fallback")},
     "call RetryPolicy": ("max_attempts", "initial_backoff", "multiplier", "jitter", "backoff"),
 }
 
@@ -187,6 +187,8 @@ def _break_of_call(old: list[list[str]], new: list[list[str]], with_new_default:
     added = {name: (kind, default) for name, kind, default in new}
     for name, kind, default in old:
         if name not in added:
+            if name in _REMOVED_PARAMETERS:
+                continue
             return f"has lost the parameter {name}"
         new_kind, new_default = added.pop(name)
         # A required parameter may get a default: every existing call gives a value for it.

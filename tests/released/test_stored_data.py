@@ -71,8 +71,8 @@ async def _read_and_resume(facts: dict, addresses: list[str]) -> None:
         app.handler("ok")(stored.ok)
         app.handler("traced")(stored.traced)
         app.handler("parent")(stored.parent)
-        app.handler("flow", strict=True)(stored.flow)
-        app.handler("resumed", strict=True)(stored.resumed)
+        app.handler("flow")(stored.flow)
+        app.handler("resumed")(stored.resumed)
         remind = stored.reminders(app)
         serving = asyncio.create_task(app.serve())
         workflow = facts["ids"]["workflows"]["once"]

@@ -286,7 +286,7 @@ class Context:
     ) -> Any:
         """Waits until the children that were spawned so far have ended, or for a signal.
 
-        In a strict handler, it raises ChildFailed if a child has failed that no earlier wait has reported.
+        It raises ChildFailed if a child has failed that no earlier wait has reported.
 
         **The code before a wait runs again.** A wait that is not over leaves the handler, by raising Suspended, and
         frees its slot. Afterwards the handler starts from its beginning, and this call returns. See `step`.
@@ -386,15 +386,14 @@ class Context:
         """Calls the function, and remembers its result under `name`. Later runs of the handler only get that result.
 
         The result is stored as JSON of up to 1 MiB, and has the type of the function's return annotation. Without an
-        annotation, it keeps its own type in a strict handler, and otherwise becomes plain JSON. A result that cannot be
-        stored fails the execution permanently, and a replay continues with None.
+        annotation, it keeps its own type. A result that cannot be stored fails the execution permanently.
 
         If the handler catches the function's error and goes on to another step, spawn or wait, later runs get that
         error without the call. It keeps its class, its cause, and those arguments and attributes that fit into JSON.
 
         The function runs again after any other error, or if the worker dies before the result is stored. It must not
-        spawn or wait, nor call a step if the handler is strict. No step begins after a cancel, and a draining worker
-        leaves a new step to another worker.
+        spawn or wait, nor call a step. No step begins after a cancel, and a draining worker leaves a new step to
+        another worker.
         """
         calls = BlockingCalls(self._calls)
         return cast(R, calls.wait(self._family().steps.call(calls, name, partial(function, *args, **kwargs))))
@@ -440,13 +439,7 @@ class Context:
         return self.family or vars(self).setdefault(
             "family",
             Family(
-                Run(
-                    self._calls,
-                    self.open_notes(),
-                    execution_id=self.execution_id,
-                    token=self.token,
-                    is_strict=self._block.is_strict(self._index),
-                ),
+                Run(self._calls, self.open_notes(), execution_id=self.execution_id, token=self.token),
                 self._block,
                 self._index,
                 namespace=self.namespace,

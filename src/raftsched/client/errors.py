@@ -428,7 +428,7 @@ class ChildFailed(JobFailed):
 
 
 class JournalMismatch(RaftschedError):
-    """A strict handler has left the path of its earlier runs; `metadata["position"]` names the entry that it missed."""
+    """A handler has left the path of its earlier runs; `metadata["position"]` names the entry that it missed."""
 
     default_reason = "JOURNAL_MISMATCH"
     permanent = True

@@ -66,8 +66,8 @@ def _without_defaults(given: object) -> object:
         return given
     if given.get("DEFAULTS", "App") != "App":
         raise ImproperlyConfigured(
-            f"{NAME}['DEFAULTS']: remove this key. Every task has long retries and is strict, unless it says"
-            " retry=RetryPolicy(max_attempts=3) or strict=False"
+            f"{NAME}['DEFAULTS']: remove this key. Every task has long retries, unless it says"
+            " retry=RetryPolicy(max_attempts=3)"
         )
     return {key: value for key, value in given.items() if key != "DEFAULTS"}
 

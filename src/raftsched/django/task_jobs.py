@@ -21,7 +21,7 @@ from raftsched.django.task_api import Task, TaskResult, TaskResultStatus, task_b
 P = ParamSpec("P")
 R = TypeVar("R")
 
-JOB_SETTINGS = ("retry", "run_timeout", "strict")
+JOB_SETTINGS = ("retry", "run_timeout")
 # The lowest Django priority (-100 to 100) that maps to each raftsched priority from 1 to 9; -100 maps to 0. The steps
 # are finer near Django's default of 0, where most users choose their values.
 _PRIORITY_STEPS = (-99, -49, -9, 0, 1, 2, 10, 50, 100)
@@ -29,11 +29,10 @@ _PRIORITY_STEPS = (-99, -49, -9, 0, 1, 2, 10, 50, 100)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RaftschedTask(Task):  # type: ignore[type-arg]
-    """A task that also accepts the job settings `retry` and `run_timeout`, and `strict` for its handler."""
+    """A task that also accepts the job settings `retry` and `run_timeout`."""
 
     retry: RetryPolicy | None = None
     run_timeout: timedelta | float | None = None
-    strict: bool | None = None
 
 
 def job_name(result_id: str) -> str:

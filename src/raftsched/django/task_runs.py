@@ -54,8 +54,7 @@ def register(task: Task[..., Any]) -> None:
     path = task.module_path
     with _lock:
         if path not in _tasks:
-            strict = job_setting(task, "strict")
-            app.handler(path, strict=None if strict is None else bool(strict))(_run)
+            app.handler(path)(_run)
         if path not in _tasks or _tasks[path].func is not task.func:
             _tasks[path] = task
 

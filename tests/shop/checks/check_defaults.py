@@ -17,19 +17,19 @@ def keeps_types() -> bool:
     return isinstance(current_context().step("day", lambda: date(2030, 1, 7)), date)
 
 
-is_strict = app.task(name="is_strict")(keeps_types)
+has_types = app.task(name="has_types")(keeps_types)
 
 
 @django_task
-def is_strict_too() -> bool:
+def has_types_too() -> bool:
     return keeps_types()
 
 
 class Defaults(TransactionTestCase):
-    def test_both_kinds_of_task_get_long_retries_and_are_strict(self):
+    def test_both_kinds_of_task_get_long_retries_and_keep_the_types_of_steps(self):
         with LocalCluster(app) as cluster:
-            is_strict.send()
-            is_strict_too.enqueue()
+            has_types.send()
+            has_types_too.enqueue()
             ran = cluster.run_until_idle()
             assert [one.json() for one in ran] == [True] * 2
             assert [cluster.client.get(one.job_id).retry.max_attempts for one in ran] == [10] * 2
@@ -39,6 +39,6 @@ class Defaults(TransactionTestCase):
             assert settings().namespace == "shop"
         with (
             override_settings(RAFTSCHED={"DEFAULTS": "Worker"}),
-            pytest.raises(ImproperlyConfigured, match=r"\['DEFAULTS'\]: remove this key.*strict=False"),
+            pytest.raises(ImproperlyConfigured, match=r"\['DEFAULTS'\]: remove this key.*max_attempts=3"),
         ):
             settings()

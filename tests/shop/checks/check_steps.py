@@ -1,10 +1,7 @@
 """A handler's steps agree with its transactions, and a task of `django.tasks` agrees with its journal."""
 
-import contextlib
 import logging
-from functools import partial
 
-from asgiref.sync import async_to_sync
 from django.conf import settings
 from django.db import transaction
 from django.test import TestCase, TransactionTestCase
@@ -33,88 +30,49 @@ class Steps:
         logging.disable()
         self.addCleanup(logging.disable, logging.NOTSET)
 
-    def finished(self, handler, *, strict=False):
+    def finished(self, handler):
         name = f"steps-{len(app.handler_names)}"
-        app.handler(name, strict=strict)(handler)
+        app.handler(name)(handler)
         with LocalCluster(app, raise_errors=False) as cluster:
             job = cluster.client.create(name, retry=RetryPolicy(max_attempts=3))
             cluster.advance(60)
             self.shipped = len(cluster.sent(ship))
             return cluster.client.get_execution(cluster.client.get(job.id).last_execution_id)
 
-    def test_only_steps_that_have_written_are_rolled_back(self):
-        runs, charges, callbacks = [], [], []
-
-        def handler(ctx):
-            runs.append(None)
-            with transaction.atomic():
-                ctx.step("row", write)
-                ctx.step("card", lambda: charges.append(Order.objects.count()))
-                ctx.step("send", ship.send, 1)
-                ctx.step("callback", transaction.on_commit, partial(callbacks.append, len(runs)))
-                if len(runs) == 1:
-                    fail()
-            if len(runs) == 2:
-                fail()
-
-        execution = self.finished(handler)
-        assert (execution.state, len(runs)) == ("SUCCEEDED", 3)
-        assert (Order.objects.count(), charges, self.shipped, callbacks) == (1, [1], 1, [2])
-        assert "the step 'row', which is inside atomic()" in execution.journal.warning
-
-    def test_a_step_of_a_rolled_back_savepoint_runs_again(self):
-        def handler(ctx):
-            with transaction.atomic():
-                ctx.step("kept", write)
-                if ctx.attempt == 1:
-                    with contextlib.suppress(ZeroDivisionError), transaction.atomic():
-                        ctx.step("block", write)
-                        fail()
-                ctx.step("block", write)
-                savepoint = transaction.get_connection().savepoint()
-                ctx.step("manual", write)
-                if ctx.attempt == 1:
-                    transaction.savepoint_rollback(savepoint)
-                    transaction.on_commit(fail)
-
-        assert (self.finished(handler).state, Order.objects.count()) == ("SUCCEEDED", 3)
-
-    def test_a_coroutine_in_a_transaction_is_covered_by_it(self):
-        async def create():
-            return (await Order.objects.acreate()).id
-
-        def handler(ctx):
-            with transaction.atomic():
-                async_to_sync(ctx.astep)("row", create)
-                if ctx.attempt == 1:
-                    fail()
-
-        assert (self.finished(handler).state, Order.objects.count()) == ("SUCCEEDED", 1)
-
-    def test_a_write_to_another_database_counts_at_once(self):
-        def handler(ctx):
-            with transaction.atomic():
-                ctx.step("row", write, "archive")
-                fail()
-
-        assert (self.finished(handler).state, Order.objects.using("archive").count()) == ("DEAD_LETTER", 1)
-
     def test_a_stored_handle_of_the_outbox_has_no_job(self):
         with self.settings(RAFTSCHED={"OUTBOX": True}):
             execution = self.finished(lambda ctx: ctx.step("send", ship.send, 1).signal("go"))
         assert execution.error_class.endswith("NotSentYet")
 
-    def test_a_strict_handler_opens_its_transactions_inside_steps(self):
+    def test_a_handler_opens_its_transactions_inside_steps(self):
         for call in (lambda ctx: ctx.step("row", write), lambda ctx: ctx.spawn([]), lambda ctx: ctx.wait(signal="a")):
-            execution = self.finished(transaction.atomic(call), strict=True)
+            execution = self.finished(transaction.atomic(call))
             assert (execution.state, execution.attempt) == ("DEAD_LETTER", 1)
             assert "open the transaction inside a step's function" in execution.error
-        execution = self.finished(lambda ctx: ctx.step("row", transaction.atomic(write)), strict=True)
+        execution = self.finished(lambda ctx: ctx.step("row", transaction.atomic(write)))
         assert (execution.state, Order.objects.count()) == ("SUCCEEDED", 1)
 
 
 class WithCommits(Steps, TransactionTestCase):
-    pass
+    def test_a_manual_transaction_rolls_back_only_the_steps_that_have_written(self):
+        runs, charges = [], []
+
+        def handler(ctx):
+            runs.append(None)
+            transaction.set_autocommit(False)
+            try:
+                ctx.step("card", lambda: charges.append(Order.objects.count()))
+                ctx.step("row", write)
+                ctx.step("send", ship.send, 1)
+                if len(runs) == 1:
+                    fail()
+                transaction.commit()
+            finally:
+                transaction.rollback()
+                transaction.set_autocommit(True)
+
+        assert (self.finished(handler).state, len(runs)) == ("SUCCEEDED", 2)
+        assert (Order.objects.count(), charges, self.shipped) == (1, [0], 1)
 
 
 class InTheTransactionOfATest(Steps, TestCase):
@@ -151,7 +109,7 @@ class DjangoTasks(TransactionTestCase):
         self.addCleanup(signals.task_finished.disconnect, receive)
         logging.disable()
         self.addCleanup(logging.disable, logging.NOTSET)
-        backend = settings.TASKS["default"] | {"OPTIONS": {"strict": True, "retry": RetryPolicy(max_attempts=2)}}
+        backend = settings.TASKS["default"] | {"OPTIONS": {"retry": RetryPolicy(max_attempts=2)}}
         with (
             self.settings(TASKS={**settings.TASKS, "default": backend}),
             LocalCluster(app, raise_errors=False) as cluster,

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any
 
 import pytest
 
@@ -82,7 +81,7 @@ def act(actions: list[str]) -> None:
                 raise PermanentError("gave up")
 
 
-strict, lenient = app.task(name="strict")(act), app.task(name="lenient", strict=False)(act)
+strict = app.task(name="strict")(act)
 
 
 @pytest.fixture
@@ -92,8 +91,8 @@ def cluster() -> Iterator[LocalCluster]:
         yield cluster
 
 
-def run(cluster: LocalCluster, actions: str, task: Any = strict) -> None:
-    task.using(job_name="flow").send(actions.split(", "))
+def run(cluster: LocalCluster, actions: str) -> None:
+    strict.using(job_name="flow").send(actions.split(", "))
     cluster.run_until_idle()
 
 

@@ -45,8 +45,8 @@ def start(app: Worker, cluster: LocalCluster) -> Start:
             raise PermanentError("zero has no inverse")
         return 1 / context.json()
 
-    def start(parent: Callable[[Context], Any], **options: bool) -> int:
-        app.handler("parent", **options)(parent)
+    def start(parent: Callable[[Context], Any]) -> int:
+        app.handler("parent")(parent)
         cluster.add_worker(app)
         cluster.raise_errors = False
         job = cluster.client.create("parent")
@@ -147,16 +147,9 @@ def test_a_wait_before_the_first_spawn_never_covers_that_spawn(cluster: LocalClu
     assert cluster.client.get(job).state == JobState.SUCCEEDED
 
 
-def skips_its_spawn(ctx: Context) -> None:
-    with ctx.dedup() as once:
-        if not once.done:
-            ctx.spawn([ENDLESS])
-    ctx.wait(timeout=60)
-
-
 def cancels_a_stage(ctx: Context) -> None:
     parts = ctx.spawn([*inverses(0), ENDLESS])
-    ctx.wait(fail_fast=True)
+    ctx.wait(fail_fast=True, allow_failures=True)
     parts.cancel()
     ctx.spawn([ENDLESS], "second")
     ctx.wait(timeout=60)
@@ -164,25 +157,25 @@ def cancels_a_stage(ctx: Context) -> None:
 
 def tolerates_a_failed_stage(ctx: Context) -> None:
     ctx.spawn(inverses(0))
-    ctx.wait(fail_fast=True)
+    ctx.wait(fail_fast=True, allow_failures=True)
     ctx.spawn([ENDLESS], "second")
     ctx.wait(fail_fast=True, timeout=60)
 
 
 def outlasts_its_children(ctx: Context) -> None:
     ctx.spawn([*inverses(0), JobSpec("invert", payload=1, delay=30)])
-    ctx.wait(fail_fast=True)
+    ctx.wait(fail_fast=True, allow_failures=True)
     try:
-        ctx.wait(timeout=10)
+        ctx.wait(timeout=10, allow_failures=True)
     except WaitTimeout:
         ctx.wait(signal="never", timeout=50)
 
 
-@pytest.mark.parametrize("parent", [skips_its_spawn, cancels_a_stage, tolerates_a_failed_stage, outlasts_its_children])
+@pytest.mark.parametrize("parent", [cancels_a_stage, tolerates_a_failed_stage, outlasts_its_children])
 def test_every_run_reaches_the_same_wait_with_the_same_deadline(
     cluster: LocalCluster, start: Start, parent: Callable[[Context], None]
 ) -> None:
-    job = start(parent, strict=False)
+    job = start(parent)
     cluster.advance(59)
     assert cluster.client.get(job).state == JobState.ACTIVE
     cluster.advance(1)

@@ -42,8 +42,8 @@ class Flow:
         self.effects.append(name)
         return name
 
-    def start(self, parent: Callable[[Context], Any], *, strict: bool = True) -> Execution:
-        self.app.handler("parent", strict=strict)(parent)
+    def start(self, parent: Callable[[Context], Any]) -> Execution:
+        self.app.handler("parent")(parent)
         self.cluster.add_worker(self.app)
         self.job = self.cluster.client.create("parent", retry=RetryPolicy(max_attempts=3)).id
         return self.settle()
@@ -81,8 +81,7 @@ def on_request(monkeypatch: pytest.MonkeyPatch) -> list[Callable[[str], object]]
     return listeners
 
 
-@pytest.mark.parametrize("strict", [True, False])
-def test_a_handled_error_is_remembered_for_each_try(flow: Flow, strict: bool) -> None:
+def test_a_handled_error_is_remembered_for_each_try(flow: Flow) -> None:
     def parent(ctx: Context) -> None:
         for _ in range(2):
             with contextlib.suppress(ConnectionError):
@@ -91,31 +90,13 @@ def test_a_handled_error_is_remembered_for_each_try(flow: Flow, strict: bool) ->
         ctx.wait(signal="go")
 
     flow.down = {"card"}
-    flow.start(parent, strict=strict)
+    flow.start(parent)
     flow.down.clear()
     assert (flow.signal().state, flow.effects) == ("SUCCEEDED", [])
 
 
-@pytest.mark.suite("long")
-def test_an_inner_step_fails_only_for_this_run(flow: Flow) -> None:
-    def parent(ctx: Context) -> None:
-        def outer() -> None:
-            try:
-                ctx.step("a", flow.act, "a")
-            finally:
-                ctx.step("b", flow.act, "b")
-
-        ctx.step("outer", outer)
-        ctx.wait(signal="go")
-
-    flow.down = {"a"}
-    assert flow.start(parent, strict=False).state == "DEAD_LETTER"
-    flow.replay()
-    assert (flow.signal().state, flow.effects) == ("SUCCEEDED", ["b", "a"])
-
-
 @pytest.mark.parametrize("outer", ["step", "spawn"])
-def test_a_strict_handler_cannot_nest_steps(flow: Flow, outer: str) -> None:
+def test_a_handler_cannot_nest_steps(flow: Flow, outer: str) -> None:
     def jobs(ctx: Context) -> Iterator[JobSpec]:
         ctx.step("inner", flow.act, "inner")
         yield ENDLESS
@@ -131,15 +112,6 @@ def test_a_strict_handler_cannot_nest_steps(flow: Flow, outer: str) -> None:
     assert "'inner' inside another step or a spawn" in letter.error
 
 
-def test_later_runs_may_skip_the_steps_in_the_list_of_a_spawn(flow: Flow) -> None:
-    async def parent(ctx: Context) -> None:
-        await ctx.aspawn(flow.task.prepare(await ctx.astep(name, str, name)) for name in "a")
-        await ctx.await_()
-
-    ended = flow.start(parent, strict=False)
-    assert (ended.state, ended.journal.warning, flow.effects) == ("SUCCEEDED", "", ["a"])
-
-
 def test_a_mismatch_cannot_be_caught_and_reaches_the_test(flow: Flow) -> None:
     def parent(ctx: Context) -> None:
         with contextlib.suppress(JournalMismatch):
@@ -153,19 +125,15 @@ def test_a_mismatch_cannot_be_caught_and_reaches_the_test(flow: Flow) -> None:
     assert (flow.settle().error_class, flow.effects) == ("raftsched.JournalMismatch", ["pay"])
 
 
-@pytest.mark.parametrize(
-    ("strict", "declares", "expected"),
-    [(True, False, ("DEAD_LETTER", False)), (False, False, ("SUCCEEDED", True)), (True, True, ("SUCCEEDED", False))],
-)
-def test_an_early_return(flow: Flow, strict: bool, declares: bool, expected: tuple[str, bool]) -> None:
+@pytest.mark.parametrize(("declares", "expected"), [(False, "DEAD_LETTER"), (True, "SUCCEEDED")])
+def test_an_early_return(flow: Flow, declares: bool, expected: str) -> None:
     def parent(ctx: Context) -> object:
         if flow.effects:
             return ctx.end_early(1) if declares else 1
         ctx.spawn([flow.task.prepare("a")])
         return ctx.wait()
 
-    execution = flow.start(parent, strict=strict)
-    assert (execution.state, bool(execution.journal.warning)) == expected
+    assert flow.start(parent).state == expected
 
 
 def test_a_patch_applies_only_ahead_of_the_journal_and_a_wait_takes_the_first_signal(flow: Flow) -> None:
@@ -187,18 +155,14 @@ def test_a_patch_applies_only_ahead_of_the_journal_and_a_wait_takes_the_first_si
     assert (flow.cluster.client.wait_value(flow.job), flow.effects) == (["cancelled", 7], ["after"])
 
 
-@pytest.mark.parametrize(
-    ("strict", "allows", "expected"),
-    [(True, False, ("DEAD_LETTER", False)), (False, False, ("SUCCEEDED", True)), (True, True, ("SUCCEEDED", False))],
-)
-def test_a_failed_child(flow: Flow, strict: bool, allows: bool, expected: tuple[str, bool]) -> None:
+@pytest.mark.parametrize(("allows", "expected"), [(False, "DEAD_LETTER"), (True, "SUCCEEDED")])
+def test_a_failed_child(flow: Flow, allows: bool, expected: str) -> None:
     def parent(ctx: Context) -> None:
         ctx.spawn(map(flow.task.prepare, "ab"))
         ctx.wait(allow_failures=allows)
 
     flow.down = {"b"}
-    execution = flow.start(parent, strict=strict)
-    assert (execution.state, bool(execution.journal.warning)) == expected
+    assert flow.start(parent).state == expected
 
 
 def test_every_run_gets_the_child_that_failed_first(flow: Flow) -> None:
@@ -228,15 +192,14 @@ def test_a_lost_result_never_repeats_its_step(flow: Flow) -> None:
     assert (flow.replay().state, flow.effects) == ("SUCCEEDED", ["a"])
 
 
-@pytest.mark.parametrize("strict", [True, False])
-def test_a_send_is_a_step(flow: Flow, strict: bool) -> None:
+def test_a_send_is_a_step(flow: Flow) -> None:
     def parent(ctx: Context) -> object:
         handles = [ctx.step("a", flow.task.send, "a"), ctx.step("b", lambda: flow.task.send("b"))]
         handles += ctx.step("c", flow.app.send_many, [flow.task.prepare("c")])
         ctx.wait(signal="go")
         return [sent.result() for sent in handles if sent.is_new]
 
-    flow.start(parent, strict=strict)
+    flow.start(parent)
     assert flow.signal().state == "SUCCEEDED"
     assert flow.cluster.client.wait_value(flow.job) == sorted(flow.effects) == ["a", "b", "c"]
 
@@ -304,12 +267,11 @@ def test_a_task_group_cancels_its_steps_in_every_run(flow: Flow, is_caught: bool
                 group.create_task(ctx.astep("a", flow.act, "a"))
         except* ConnectionError:
             if not is_caught:
-                await ctx.astep("log", int)
                 raise
         await ctx.await_(signal="go")
 
     flow.down = {"a"}
-    flow.start(parent, strict=is_caught)
+    flow.start(parent)
     if not is_caught:
         flow.replay()
     assert (flow.signal().state, sorted(flow.effects)) == ("SUCCEEDED", [] if is_caught else ["a", "slow"])
@@ -319,7 +281,7 @@ def test_a_draining_worker_finishes_its_steps_and_begins_no_other(flow: Flow) ->
     async def parent(ctx: Context) -> None:
         async def first() -> None:
             flow.cluster.drain()
-            await ctx.astep("inner", flow.act, "inner")
+            flow.act("first")
 
         async def second() -> None:
             if flow.effects == ["run"]:
@@ -329,8 +291,8 @@ def test_a_draining_worker_finishes_its_steps_and_begins_no_other(flow: Flow) ->
         flow.act("run")
         await asyncio.gather(ctx.astep("first", first), second())
 
-    assert flow.start(parent, strict=False).attempts[0].error_class == "raftsched.Shutdown"
-    assert flow.effects == ["run", "inner", "run", "second"]
+    assert flow.start(parent).attempts[0].error_class == "raftsched.Shutdown"
+    assert flow.effects == ["run", "first", "run", "second"]
 
 
 def test_an_outage_is_not_the_failure_of_a_step(flow: Flow, on_request: list[Any]) -> None:
@@ -416,27 +378,3 @@ def test_a_failure_in_gather_lets_the_other_steps_finish_and_begins_no_more(flow
 
     flow.down = {"card"}
     assert (flow.start(parent).state, sorted(flow.effects)) == ("SUCCEEDED", ["card", "next", "slow"])
-
-
-@pytest.mark.parametrize("failures", [1, 100])
-def test_a_lost_attribute_costs_a_handler_that_is_not_strict_no_attempt(flow: Flow, failures: int) -> None:
-    def charge() -> None:
-        flow.act("try")
-        if len(flow.effects) <= failures:
-            error = ConnectionError()
-            error.answered = asyncio.Event()
-            raise error
-
-    def parent(ctx: Context) -> None:
-        for _ in range(2):
-            try:
-                ctx.step("card", charge)
-                break
-            except ConnectionError as error:
-                if error.answered.is_set():
-                    raise
-        ctx.wait(signal="go")
-
-    flow.start(parent, strict=False)
-    flow.cluster.raise_errors = True
-    assert (flow.signal().state, len(flow.effects)) == ("SUCCEEDED", 2 if failures == 1 else 4)

@@ -43,7 +43,7 @@ def test_a_wait_returns_the_kind_that_it_names(
     ]
     seen: list[Any] = []
 
-    @app.task(strict=True)
+    @app.task
     def flow() -> None:
         context = current_context()
         values = [context.wait(signal=str(at), kind=kind) for at, (kind, _) in enumerate(cases)]
@@ -61,7 +61,7 @@ def test_a_wait_returns_the_kind_that_it_names(
 
 
 def test_a_value_of_another_kind_fails_the_flow_at_once(app: Worker, cluster: LocalCluster) -> None:
-    @app.task(strict=True)
+    @app.task
     async def flow() -> None:
         await current_context().await_(signal="approved", kind=Approval)
 

@@ -41,9 +41,9 @@ class Service:
         return retry
 
 
-def finish(cluster: LocalCluster, handler: Callable[[Context], Any], *, strict: bool = True, **job: Any) -> Execution:
+def finish(cluster: LocalCluster, handler: Callable[[Context], Any], **job: Any) -> Execution:
     app = Worker()
-    app.handler("flow", strict=strict)(handler)
+    app.handler("flow")(handler)
     cluster.raise_errors = False
     cluster.add_worker(app)
     created = cluster.client.create("flow", **job)
@@ -154,16 +154,6 @@ def test_a_job_that_starts_at_most_once_pauses_in_place(cluster: LocalCluster) -
     assert (ended.state, len(service.calls_s), ended.journal.entries) == ("SUCCEEDED", 4, 1)
 
 
-def test_the_next_try_skips_the_inner_steps_that_have_succeeded(cluster: LocalCluster) -> None:
-    inner, outer = Service(cluster), Service(cluster, RetryAfter(0), OSError())
-
-    def flow(ctx: Context) -> None:
-        policy = RetryPolicy(initial_backoff=0)
-        ctx.with_retry(policy).step("outer", lambda: ctx.step("inner", inner.call) + outer.call())
-
-    assert (finish(cluster, flow, strict=False).state, len(inner.calls_s), len(outer.calls_s)) == ("SUCCEEDED", 1, 3)
-
-
 def test_a_step_that_begins_during_the_check_of_a_pause_is_suspended_too(
     cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -200,7 +190,7 @@ def test_a_stop_ends_a_pause_in_place(cluster: LocalCluster, monkeypatch: pytest
 def test_a_test_gets_a_final_error_itself(app: Worker, cluster: LocalCluster) -> None:
     service = Service(cluster, ConnectionError("down"))
 
-    @app.handler("flow", strict=True)
+    @app.handler("flow")
     def flow(ctx: Context) -> None:
         try:
             ctx.step("call", service.call)

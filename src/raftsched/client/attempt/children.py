@@ -73,7 +73,6 @@ class Children(Generic[R_co]):
         await self._cancel(self._calls)
 
     async def _results(self, calls: Calls, skip_failed: bool) -> AsyncIterator[Any]:
-        self._run.failures.noticed.add(self._spawn)
         ended = 0
         async for child in self._list(calls, with_results=True):
             if child.state == job_pb2.JOB_STATE_SUCCEEDED:
@@ -111,7 +110,6 @@ class Children(Generic[R_co]):
         return error
 
     async def _failed(self, calls: Calls) -> "FailedChildren":
-        self._run.failures.noticed.add(self._spawn)
         if self._succeeded is not None:
             return FailedChildren(self, 0)
         return FailedChildren(self, (await self._page(calls, page_size=1)).counts.failed)
@@ -120,10 +118,8 @@ class Children(Generic[R_co]):
         run = self._run
         # This raises in a `finally` block around a wait, which would otherwise cancel the awaited children.
         await run.admit(calls)
-        if run.is_strict:
-            refuse_in_step("cancel")
+        refuse_in_step("cancel")
         run.failures.begin_call()
-        run.failures.noticed.add(self._spawn)
         if await run.look_up(calls, self._cancel_call) is None:
             await run.ask(calls, child_pb2.CancelChildrenRequest(**run.lease, spawn=self._spawn))
             run.recorded(self._cancel_call)

@@ -108,9 +108,7 @@ class Family:
                 raise InvalidField("is the type of a signal's value, so it needs `signal`", field="kind")
             codec = None if kind is object else result_codec(kind, f"the wait for the signal {signal!r}")
         entry = await self._wait(calls, limit, fail_fast, (signal,) if signal else ())
-        if allow_failures:
-            self.run.failures.noticed.update(entry.failed_spawns)
-        elif self.run.is_strict and entry.outcome == child_pb2.JOURNAL_OUTCOME_FAILED:
+        if not allow_failures and entry.outcome == child_pb2.JOURNAL_OUTCOME_FAILED:
             error = await self._first_failure(calls, entry)
             self.run.failures.add_failed_wait(error, Identity.of(entry), is_remembered=entry.handled)
             raise error
@@ -139,7 +137,6 @@ class Family:
             if await run.look_up(calls, call) is None:
                 await sleeps.check(run, call, length, partial(run.ask, calls))
             self._waits[first] += 1
-            run.failures.add_wait(())
 
     async def sleep_until(self, calls: Calls, end: datetime) -> None:
         with checking():
@@ -175,7 +172,6 @@ class Family:
             call = first._replace(repeat=request.repeat)
             entry = await run.look_up(calls, call) or await self._check_wait(calls, request, signals)
             self._waits[first] += 1
-            run.failures.add_wait(entry.failed_spawns)
             counts = entry.children
             if entry.outcome == child_pb2.JOURNAL_OUTCOME_TIMED_OUT:
                 awaited = _named(signals) or f"{counts.unfinished:,} of {counts.total:,} children"
@@ -202,7 +198,7 @@ class Family:
                 set_duration(request.timeout, 0 if _is_negative(limit) else limit, "timeout")
         if not signals:
             request.after_spawn, request.through_spawn = self._after_spawn, self._through_spawn
-        request.strict = self.run.is_strict
+        request.strict = True
         return request
 
     async def _check_wait(

@@ -2,7 +2,7 @@
 
 import asyncio
 import sys
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterator
 from typing import NamedTuple
 
 from raftsched.client.flows.journal import Identity
@@ -23,22 +23,13 @@ class _Failure(NamedTuple):
 class Failures:
     """The failures that one run has met. It does no I/O."""
 
-    def __init__(self, *, is_strict: bool) -> None:
-        self._is_strict = is_strict
+    def __init__(self) -> None:
         # The number of steps, spawns, waits and cancels that the run has begun.
         self.calls = 0
         # The ids of the errors in whose `except` or `finally` blocks the handler has begun a call.
         self._caught: set[int] = set()
-        # The spawns whose failures the handler has asked for or allowed, and those that it has read or cancelled.
-        self.noticed: set[int] = set()
         # By the error's id, since an exception need not be hashable.
         self._raised: dict[int, _Failure] = {}
-        # The failures of steps inside steps. They are kept apart, since an outer step usually raises the same error.
-        self._inner: list[_Failure] = []
-        # The spawns for which any wait, and the last wait, has reported failed children.
-        self._reported: set[int] = set()
-        self._last_reported: set[int] = set()
-        self._steps_since_wait: list[_Failure] = []
         # The steps and waits whose latest calls have failed or timed out, by their descriptions.
         self._latest: dict[str, _Failure] = {}
         self.has_step_snoozed = False
@@ -49,15 +40,9 @@ class Failures:
         self.calls += 1
         self._caught.update(id(one.error) for one in self._sources(sys.exception()))
 
-    def add_step(
-        self, error: BaseException, call: Identity, *, is_concurrent: bool, is_remembered: bool, is_inner: bool = False
-    ) -> None:
+    def add_step(self, error: BaseException, call: Identity, *, is_concurrent: bool, is_remembered: bool) -> None:
         failure = _Failure(error, self.calls, call.name, is_concurrent=is_concurrent, is_remembered=is_remembered)
-        if is_inner:
-            self._inner.append(failure)
-        else:
-            self._raised[id(error)] = self._latest[str(call)] = failure
-        self._steps_since_wait.append(failure)
+        self._raised[id(error)] = self._latest[str(call)] = failure
 
     def add_exhausted(self, error: BaseException, call: Identity) -> None:
         self._exhausted[id(error)] = error, call
@@ -79,31 +64,14 @@ class Failures:
         """Notes that a step has succeeded, or that a wait has ended in time."""
         self._latest.pop(str(call), None)
 
-    def add_wait(self, failed_spawns: Iterable[int]) -> None:
-        self._last_reported = set(failed_spawns)
-        self._reported |= self._last_reported
-        self._steps_since_wait = []
-
-    @property
-    def ignored_spawns(self) -> set[int]:
-        """The spawns with failed children that the handler cannot know of."""
-        return set() if self._is_strict else self._reported - self.noticed
-
     def unhandled(self, error: BaseException) -> tuple[set[str], set[int]]:
         """Returns the steps and spawns to name if the handler ends with this error."""
-        sources, spawns = self._sources(error), self.ignored_spawns
-        if self._is_strict:
-            sources = [one for one in sources if not self._has_gone_past(one)]
-        elif not sources:
-            sources, spawns = self._steps_since_wait, spawns | self._last_reported
-        causes = set(_causes(error, set()))
-        sources = [*sources, *(one for one in self._inner if id(one.error) in causes)]
+        sources = [one for one in self._sources(error) if not self._has_gone_past(one)]
         if any(one.is_concurrent for one in sources):
             # A TaskGroup cancels the steps beside one that fails. They must run again together with it.
-            cancelled = (one for one in self._steps_since_wait if isinstance(one.error, asyncio.CancelledError))
+            cancelled = (one for one in self._latest.values() if isinstance(one.error, asyncio.CancelledError))
             sources = [*sources, *(one for one in cancelled if any(one.calls == source.calls for source in sources))]
-        steps = {one.step for one in sources if one.step and self._may_count_as_handled(one)}
-        return steps, spawns | {one.spawn for one in sources if one.spawn}
+        return {one.step for one in sources if one.step}, {one.spawn for one in sources if one.spawn}
 
     def final_failure(self, reopened_steps: set[str]) -> str | None:
         """Describes a call that will fail again in every later run, if there is one."""
@@ -120,13 +88,13 @@ class Failures:
 
         # A retry is of use if it calls any failed step again, such as a fallback whose error the handler has dropped.
         called_again = [one for one in self._latest.values() if one.step and not is_final(one)]
-        retries_another = self._is_strict and any(id(one.error) not in self._exhausted for one in called_again)
+        retries_another = any(id(one.error) not in self._exhausted for one in called_again)
         for cause in _causes(error, set()):
             is_stored = cause in self._raised and is_final(self._raised[cause])
             if cause in self._exhausted and not (is_stored and retries_another):
                 return f"the retry policy of {self._exhausted[cause][1]} allows no further try"
 
-        sources = self._sources(error) if self._is_strict else []
+        sources = self._sources(error)
         if sources and not called_again and all(one.step and is_final(one) for one in sources):
             return (
                 f"this error of the step {sources[0].step!r} is final, because the handler went on after it; give the"
@@ -135,22 +103,10 @@ class Failures:
             )
         return None
 
-    def is_for_lost_attribute(self, error: BaseException, steps: set[str]) -> bool:
-        """Whether the handler has failed to read an attribute in the remembered error of one of these steps."""
-        return isinstance(error, AttributeError) and any(
-            error.obj is owner and owner is not None
-            for one in (*self._raised.values(), *self._inner)
-            if one.is_remembered and one.step in steps
-            for owner in (one.error, one.error.__cause__, *vars(one.error).values())
-        )
-
     def _has_gone_past(self, failure: _Failure) -> bool:
         if failure.is_concurrent:
             return id(failure.error) in self._caught
         return not failure.spawn or failure.calls < self.calls
-
-    def _may_count_as_handled(self, failure: _Failure) -> bool:
-        return failure.is_remembered or failure.is_concurrent or failure.calls < self.calls
 
     def _sources(self, error: BaseException | None) -> list[_Failure]:
         """Returns the outermost failures that the error is or wraps."""

@@ -66,7 +66,6 @@ class Journal:
     def __init__(self, entries: Sequence[JournalEntry] = ()) -> None:
         self._entries = entries
         self._positions = {Identity.of(entry): position for position, entry in enumerate(entries)}
-        self.newest_steps = {entry.name: entry for entry in entries if entry.type == STEP}
         # The reached positions, and the highest of them. `len(entries)` stands for all entries that this run has added.
         self._reached: set[int] = set()
         self._furthest = -1

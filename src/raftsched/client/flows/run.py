@@ -31,7 +31,6 @@ from raftsched.client.errors import (
 from raftsched.client.flows import transactions
 from raftsched.client.flows.failures import Failures
 from raftsched.client.flows.journal import CANCEL, SPAWN, STEP, WAIT, Identity, Journal, is_settled
-from raftsched.client.flows.step_errors import is_partial
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.failure_reports import FinalFailure, report_of
 from raftsched.client.outcomes import PermanentError, Snooze, Suspended
@@ -47,7 +46,6 @@ logger = logging.getLogger(__name__)
 _FULL_DISKS_SNOOZE_S = 30
 _RECENT_PATCH_S = 3_600
 _NEWER_CODE_SNOOZE_S = 5
-_LOST_ATTRIBUTE_SNOOZE_S = 1
 # The cluster's limits; see child.proto.
 _PAGE_ENTRIES = 1_000
 _MAX_UNHANDLED = 1_000
@@ -103,18 +101,18 @@ class Run:
     would abandon the other operation halfway. For the same reason, no step begins while another `is_pausing`.
     """
 
-    def __init__(self, calls: Calls, notes: Notes, *, execution_id: int, token: int, is_strict: bool = False) -> None:
+    is_strict = True
+
+    def __init__(self, calls: Calls, notes: Notes, *, execution_id: int, token: int) -> None:
         self.calls = calls
         self.notes = notes
         self.lease: dict[str, Any] = {"execution_id": execution_id, "token": token}
-        self.is_strict = is_strict
-        self.failures = Failures(is_strict=self.is_strict)
+        self.failures = Failures()
         # Whether the handler has declared that it ends early.
         self.ends_early = False
         # The outcome that `end` has fixed, and the exception that the handler gets for it.
         self.ending: BaseException | None = None
         self._refusal: BaseException | None = None
-        self._has_warned = False
         # Whether the handler has ended. Tasks or threads that it has started may still be running.
         self.is_closed = False
         self._has_concluded = False
@@ -254,7 +252,7 @@ class Run:
             else:
                 await asyncio.wrap_future(ended)
 
-    async def look_up(self, calls: Calls, call: Identity) -> JournalEntry | None:
+    async def look_up(self, _calls: Calls, call: Identity) -> JournalEntry | None:
         """Returns the call's entry if that is settled (J1). Otherwise checks that the call may be sent (J6)."""
         with self.lock:
             entry, missed = self.journal.find(call), self.journal.missed_before(call)
@@ -263,17 +261,15 @@ class Run:
                 if is_settled(entry):
                     return entry
         if missed is not None:
-            await self._leave_journal(calls, missed, call)
-        if entry is None and self.is_strict and (patch := self.journal.unknown_patch(_is_recent)):
+            self._leave_journal(missed, call)
+        if entry is None and (patch := self.journal.unknown_patch(_is_recent)):
             self._leave_to_newer_code(patch)
         if call.type in (STEP, SPAWN, WAIT) and (block := transactions.installed.open_block()):
             text = (
                 f"A rollback cannot undo {call}, which is inside {block}. Call it outside of the transaction, or open"
                 " the transaction inside a step's function."
             )
-            if self.is_strict:
-                self.end(PermanentError(text))
-            await self._warn(calls, text)
+            self.end(PermanentError(text))
         return None
 
     def is_left_behind(self, entry: JournalEntry) -> bool:
@@ -290,7 +286,7 @@ class Run:
 
     def progressed(self) -> None:
         """Follows the cluster, which resets the attempts at a new spawn, wait or cancel, and at a step's success."""
-        if not self._has_warned and not self.notes.has_reset_attempts:
+        if not self.notes.has_reset_attempts:
             self.notes.reset_attempts()
 
     async def ask(self, calls: Calls, request: Message) -> Any:
@@ -310,7 +306,7 @@ class Run:
         """Waits for the steps whose outcomes must be stored before the handler's own. Only inner steps begin later."""
         self.is_closed = True
         # `asyncio.gather` raises while its other steps are in progress, and a retry would repeat those.
-        awaits_all = self.is_strict and isinstance(error, Exception)
+        awaits_all = isinstance(error, Exception)
         await self.wait_for(
             calls, lambda one: one.can_end and (one.has_failed or one.is_pausing or (awaits_all and one.has_begun))
         )
@@ -325,10 +321,10 @@ class Run:
                 if not isinstance(error, Snooze):
                     self._check_final(error, reopened_steps)
                 elif not (is_draining or self.failures.has_step_snoozed):
-                    await self._check_snooze(calls, reopened_steps)
+                    self._check_snooze(reopened_steps)
             else:
                 try:
-                    await self._check_return(calls)
+                    self._check_return()
                 except (JournalMismatch, Suspended):
                     return self.ending
         return error if self.ending is None else self.ending
@@ -339,14 +335,6 @@ class Run:
         Returns those steps. This is rule J10 of docs/journal-protocol.md.
         """
         steps, spawns = self.failures.unhandled(error)
-        if not self.is_strict:
-            newest = self.journal.newest_steps.values()
-            incomplete = {entry.name for entry in newest if entry.handled and is_partial(entry.error)}
-            if self.failures.is_for_lost_attribute(error, incomplete):
-                # The handler would have worked with the original error, so this must cost it no attempt.
-                text = f"Failed steps run again, because a remembered error is incomplete: {error}"
-                steps, spawns, self.ending = incomplete, set(), Snooze(_LOST_ATTRIBUTE_SNOOZE_S, text)
-                await self._warn(calls, text)
         if steps or spawns:
             await self._amend(
                 calls, unhandled_steps=sorted(steps)[:_MAX_UNHANDLED], unhandled_spawns=sorted(spawns)[:_MAX_UNHANDLED]
@@ -359,38 +347,26 @@ class Run:
         if reason and self.ending is None and not report_of(error).permanent:
             self.ending = FinalFailure(error, reason)
 
-    async def _check_snooze(self, calls: Calls, reopened_steps: set[str]) -> None:
+    def _check_snooze(self, reopened_steps: set[str]) -> None:
         """Applies rule J11."""
         if call := self.failures.final_failure(reopened_steps):
             text = (
                 f"The handler may snooze forever, because it has gone past the failure of {call}, which every later run"
                 " gets again. Repeat that call in a loop with a wait, or snooze inside a step."
             )
-            if self.is_strict:
-                self.ending = PermanentError(text)
-            else:
-                await self._warn(calls, text)
+            self.ending = PermanentError(text)
 
-    async def _check_return(self, calls: Calls) -> None:
+    def _check_return(self) -> None:
         if not self.ends_early and (missed := self.journal.missed_at_return()) is not None:
-            await self._leave_journal(calls, missed, None)
-        if ignored := self.failures.ignored_spawns:
-            await self._warn(
-                calls,
-                f"The handler has returned, and ignored the failed children of spawn {min(ignored)}. Read their results"
-                " or failures, or wait with allow_failures=True.",
-            )
+            self._leave_journal(missed, None)
 
-    async def _leave_journal(self, calls: Calls, missed: JournalEntry, call: Identity | None) -> None:
+    def _leave_journal(self, missed: JournalEntry, call: Identity | None) -> NoReturn:
         """Applies rule J7 to a call, or with None to the handler's return."""
         text = (
             f"This run has {'returned' if call is None else f'come to {call}'} without reaching {Identity.of(missed)},"
             f" which is entry {missed.position} of its journal. Read changing values in a step, change code with"
             " patched(), and end early with end_early()."
         )
-        if not self.is_strict:
-            await self._warn(calls, text)
-            return
         for patch in self.journal.patches_passed_over(call):
             if _is_recent(patch):
                 self._leave_to_newer_code(patch)
@@ -398,12 +374,6 @@ class Run:
 
     def _leave_to_newer_code(self, patch: JournalEntry) -> NoReturn:
         self.snooze(_NEWER_CODE_SNOOZE_S, f"this worker's code lacks the patch {patch.name!r}")
-
-    async def _warn(self, calls: Calls, text: str) -> None:
-        if not self._has_warned:
-            self._has_warned = True
-            logger.warning("%s", text)
-            await self._amend(calls, warning=text)
 
     async def _amend(self, calls: Calls, **fields: Any) -> None:
         """A failure is only logged, because it must not replace the handler's own outcome."""

@@ -23,7 +23,6 @@ from raftsched.client.flows.journal import STEP, Identity
 from raftsched.client.flows.run import Operation, Run, check_name, checking, in_step
 from raftsched.client.flows.step_errors import (
     INTERRUPTED,
-    is_partial,
     rebuilt_error,
     stored_error,
     stored_pause_ms,
@@ -75,13 +74,13 @@ class Steps:
     async def call(self, calls: Calls, name: str, function: "partial[Any]", policy: StepPolicy | None = None) -> Any:
         check_name(name)
         with checking():
-            codec = StepCodec(function.func, is_strict=self.run.is_strict, max_bytes=MAX_STEP_RESULT_BYTES)
+            codec = StepCodec(function.func, max_bytes=MAX_STEP_RESULT_BYTES)
         await self.run.admit(calls)
         with self.run.operation("step", name) as operation:
             await self.run.wait_for_pauses(calls)
-            if operation.is_nested and self.run.is_strict:
+            if operation.is_nested:
                 text = (
-                    f"a strict handler cannot call the step {name!r} inside another step or a spawn, because a later"
+                    f"a handler cannot call the step {name!r} inside another step or a spawn, because a later"
                     " run could skip it unnoticed: call it from the handler itself"
                 )
                 self.run.end(PlainFailure(text, permanent=True))
@@ -126,7 +125,7 @@ class _Step:
                     self._began_s = entry.start_time.ToMilliseconds() / 1000
                 self._failures += 1
                 await self._sleep(timedelta(milliseconds=pause_ms))
-            elif not self._run.is_left_behind(entry) and (self._run.is_strict or not self._is_outdated(entry)):
+            elif not self._run.is_left_behind(entry):
                 return await self._remembered(entry)
             else:
                 self._failures, self._began_s = 0, sleeps.now_s()
@@ -145,10 +144,6 @@ class _Step:
                 self._run.snooze(0, f"{self._identity} was cancelled just after it had succeeded")
             raise self._cancellation
         return stored
-
-    def _is_outdated(self, entry: child_pb2.JournalEntry) -> bool:
-        """Whether the handler may not recognize this error, and a later try has succeeded or is still open (J3)."""
-        return entry.handled and is_partial(entry.error) and not self._run.journal.newest_steps[entry.name].handled
 
     async def _remembered(self, entry: child_pb2.JournalEntry) -> bytes:
         if entry.outcome == child_pb2.JOURNAL_OUTCOME_DONE:
@@ -317,9 +312,7 @@ class _Step:
 
     def _count_failure(self, error: BaseException, *, is_concurrent: bool, is_remembered: bool) -> None:
         self._steps.repeats[self._identity.name] += 1
-        self._run.failures.add_step(
-            error, self._identity, is_concurrent=is_concurrent, is_remembered=is_remembered, is_inner=self._is_nested
-        )
+        self._run.failures.add_step(error, self._identity, is_concurrent=is_concurrent, is_remembered=is_remembered)
 
     def _refuse_after_stop(self) -> None:
         if (stop := self._steps.stopped()) is not None:

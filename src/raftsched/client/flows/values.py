@@ -87,25 +87,16 @@ class Shapes:
 class StepCodec:
     """Converts the result of a step's function. Raises InvalidField for an annotation that cannot be stored."""
 
-    def __init__(self, function: Callable[..., Any], *, is_strict: bool, max_bytes: int) -> None:
+    def __init__(self, function: Callable[..., Any], *, max_bytes: int) -> None:
         annotation, self._name = return_annotation(function)
         self._is_typed = not (annotation in (Any, object) or _has_handle(annotation))
         self._codec = result_codec(annotation if self._is_typed else Any, self._name)
         self._shapes = Shapes(self._name)
-        self._is_strict = is_strict
         self._max_bytes = max_bytes
 
     def encode(self, value: object) -> bytes:
         """Raises PlainFailure for a value that cannot be stored."""
-        if self._is_strict and not self._is_typed:
-            return self._with_shape(value) or self._by_annotation(value)
-        # A handler that is not strict gets an untyped value back as plain JSON, if it has that form.
-        try:
-            return self._by_annotation(value)
-        except PlainFailure:
-            if self._is_typed or not (encoded := self._with_shape(value)):
-                raise
-            return encoded
+        return (b"" if self._is_typed else self._with_shape(value)) or self._by_annotation(value)
 
     def decode(self, stored: bytes) -> Any:
         """Raises InvalidField."""

@@ -24,7 +24,6 @@ class LeaseBlock:
         *,
         received_ms: int,
         settings: Mapping[int, worker_pb2.JobKind] | None = None,
-        is_strict: bool = False,
     ) -> None:
         self.batch = batch
         self.token = batch.token
@@ -35,7 +34,6 @@ class LeaseBlock:
         self.payloads = batch.payloads[:]
         # The ids of the executions whose journals have entries.
         self.journaled = frozenset(batch.journal_entries)
-        self._is_strict = is_strict
         # When the block arrived, by the wall clock.
         self.received_ms = received_ms
         self.calls: Calls | None = None
@@ -71,10 +69,6 @@ class LeaseBlock:
 
     def settings_of(self, index: int) -> worker_pb2.JobKind:
         return self.settings[self.settings_indexes[index] if self.settings_indexes else 0]
-
-    def is_strict(self, _index: int, /) -> bool:
-        """Whether the execution's handler is strict."""
-        return self._is_strict
 
     def tenant(self, index: int) -> str:
         tenants = self.batch.tenants

@@ -81,7 +81,6 @@ class TaskApp(Origin):
         process: bool = False,
         inline: bool = False,
         keep_success_output: bool = False,
-        strict: bool | None = None,
         **settings: Unpack[TaskSettings],
     ) -> TaskDecorator: ...
     def task(  # type: ignore[misc]
@@ -93,7 +92,6 @@ class TaskApp(Origin):
         process: bool = False,
         inline: bool = False,
         keep_success_output: bool = False,
-        strict: bool | None = None,
         **settings: Any,
     ) -> Any:
         """Makes the decorated function a task: a handler with typed arguments and its own job settings.
@@ -111,7 +109,6 @@ class TaskApp(Origin):
             process: Runs the task in a child process; see `handler`.
             inline: Calls the task directly on the event loop; see `handler`.
             keep_success_output: Stores the output of successful attempts too; see `handler`.
-            strict: False lets a run leave its journal or ignore a failed child; see `handler`.
             settings: See JobSpec. With `cron` or `every`, the running workers keep the schedule registered. `key` also
                 takes a function with the task's parameters, which returns the job key of each send. Without `retry`, or
                 with None, the task has its application's default; see `App`.
@@ -132,7 +129,6 @@ class TaskApp(Origin):
                 process=process,
                 inline=inline,
                 keep_success_output=keep_success_output,
-                strict=strict,
             )
             self._tasks[task.name] = task
             if task.schedule is not None:
@@ -230,7 +226,6 @@ class TaskApp(Origin):
         process: bool,
         inline: bool,
         keep_success_output: bool,
-        strict: bool | None,
     ) -> None:
         """Registers the task's handler."""
         raise NotImplementedError

@@ -266,7 +266,6 @@ class App(TaskApp):
         process: bool = False,
         inline: bool = False,
         keep_success_output: bool = False,
-        strict: bool | None = None,
     ) -> Callable[[F], F]:
         """Registers the decorated function as the handler `name`. It takes (context, payload) or (context).
 
@@ -287,10 +286,6 @@ class App(TaskApp):
         The end of what a failed attempt logged and printed is stored. `keep_success_output=True` stores it for a
         successful attempt too. A handler that is registered while the worker is serving takes effect within seconds.
 
-        `strict` matters to a handler with steps, spawns or waits. A strict run that leaves the path of the earlier runs
-        fails with JournalMismatch, and its wait raises ChildFailed for a failed child. A handler is strict unless it
-        says `strict=False`, with which both only cause a warning.
-
         Raises InvalidField if the name is invalid or taken, or the function cannot run in the chosen mode.
 
         Under a decorator that catches exceptions, declare both arguments. The worker first calls the wrapper with both,
@@ -301,29 +296,26 @@ class App(TaskApp):
         self._handlers.check_name(name)
 
         def register(function: F) -> F:
-            self._handlers.add(
-                name, function, process=process, inline=inline, keep_success_output=keep_success_output, strict=strict
-            )
+            self._handlers.add(name, function, process=process, inline=inline, keep_success_output=keep_success_output)
             return function
 
         return register
 
     @overload
-    def fallback(self, function: F, *, strict: bool | None = None) -> F: ...
+    def fallback(self, function: F) -> F: ...
     @overload
-    def fallback(self, *, strict: bool | None = None) -> Callable[[F], F]: ...
-    def fallback(self, function: Callable[..., Any] | None = None, *, strict: bool | None = None) -> Any:
+    def fallback(self) -> Callable[[F], F]: ...
+    def fallback(self, function: Callable[..., Any] | None = None) -> Any:
         """Registers the decorated function for every handler name that has no handler of its own.
 
         `context.handler` holds the name. A worker with a fallback leases all executions of its queues. Raises
-        InvalidField if there is a fallback already, and RuntimeError while the worker is serving. For `strict`, see
-        `handler`.
+        InvalidField if there is a fallback already, and RuntimeError while the worker is serving.
         """
         if function is None:
-            return partial(self.fallback, strict=strict)
+            return self.fallback
         if self._loop is not None:
             raise RuntimeError("register the fallback before the worker serves")
-        self._handlers.set_fallback(function, strict=strict)
+        self._handlers.set_fallback(function)
         return function
 
     def middleware(self, middleware: M) -> M:
@@ -549,11 +541,8 @@ class App(TaskApp):
         process: bool,
         inline: bool,
         keep_success_output: bool,
-        strict: bool | None,
     ) -> None:
-        self._handlers.add_task(
-            body, limits, process=process, inline=inline, keep_success_output=keep_success_output, strict=strict
-        )
+        self._handlers.add_task(body, limits, process=process, inline=inline, keep_success_output=keep_success_output)
         self._add_queue(queue)
 
     def _add_queue(self, queue: str) -> None:

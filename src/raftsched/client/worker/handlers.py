@@ -46,7 +46,6 @@ class Handler:
     process_hooks: tuple[Hook, ...] = ()
     # Whether the output of a successful attempt is stored too.
     keep_success_output: bool = False
-    is_strict: bool = True
     # None for a plain handler, and for a task without any.
     limits: TaskLimits | None = None
 
@@ -119,7 +118,6 @@ class HandlerRegistry:
         process: bool,
         inline: bool,
         keep_success_output: bool = False,
-        strict: bool | None = None,
     ) -> None:
         """Registers a handler. Raises InvalidField for a bad name, or a function that cannot run in the chosen mode."""
         self.check_name(name)
@@ -129,7 +127,6 @@ class HandlerRegistry:
             with_two_arguments(function, is_async=mode is Mode.ASYNC),
             mode,
             keep_success_output=keep_success_output,
-            is_strict=strict is not False,
         )
 
     def add_task(
@@ -140,7 +137,6 @@ class HandlerRegistry:
         process: bool,
         inline: bool,
         keep_success_output: bool,
-        strict: bool | None,
     ) -> None:
         """Registers a task's body as a handler. Raises InvalidField, like `add`."""
         self.check_name(body.name)
@@ -150,7 +146,6 @@ class HandlerRegistry:
             body.arun if mode is Mode.ASYNC else body.run,
             mode,
             keep_success_output=keep_success_output,
-            is_strict=strict is not False,
             limits=limits or None,
         )
 
@@ -184,13 +179,13 @@ class HandlerRegistry:
             names = ", ".join(self.process_names)
             raise InvalidField(f"handlers with process=True ({names}) {system.NEEDS_POSIX}", field="process")
 
-    def set_fallback(self, function: Callable[..., Any], *, strict: bool | None = None) -> None:
+    def set_fallback(self, function: Callable[..., Any]) -> None:
         """Raises InvalidField if there is a fallback already, or the function cannot be a handler."""
         if self._fallback is not None:
             raise InvalidField("this worker has a fallback already", field="function")
         mode = _mode(function, process=False, inline=False)
         function = with_two_arguments(function, is_async=mode is Mode.ASYNC)
-        self._fallback = Handler("*", function, mode, is_strict=strict is not False)
+        self._fallback = Handler("*", function, mode)
 
     def slots_for(self, concurrency: int, processes: int) -> int:
         """Returns how many of these handlers can run at once."""

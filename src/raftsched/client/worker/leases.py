@@ -168,9 +168,6 @@ class HeldLeaseBlock(LeaseBlock):
         """Returns when the execution's handler must stop, unless the session is renewed first."""
         return self.session.stop_by_s(self.grace_ms(index))
 
-    def is_strict(self, index: int, /) -> bool:
-        return self.handler(index).is_strict
-
     def unstarted(self) -> list[int]:
         """Returns the indexes of the executions that the pool has not taken yet and that were not dropped."""
         return [index for index in range(self.next, self.count) if index not in self.dropped]

@@ -62,7 +62,6 @@ class Run:
     loggers: Sequence[LoggerSetting]
     # Makes the attempt's span the current span; None while tracing is off.
     join_trace: Callable[[], None] | None
-    is_strict: bool
 
 
 class AttemptsReset:
@@ -254,9 +253,7 @@ class _Attempt:
 
 
 def _outcome(run: Run, pipe: _Pipe, draining: Draining) -> Outcome:
-    block = LeaseBlock(
-        worker_pb2.LeaseBatch.FromString(run.batch), received_ms=run.received_ms, is_strict=run.is_strict
-    )
+    block = LeaseBlock(worker_pb2.LeaseBatch.FromString(run.batch), received_ms=run.received_ms)
     block.calls, block.draining = pipe, draining
     context = Context(block, 0, run.started_ms)
     context.notes = _PipedNotes(pipe, author_of(context))

@@ -225,8 +225,8 @@ class _Child:
                     return None
             if claim is not None:
                 block.require_calls().wait(claim())
-            trace, is_strict = tracing.hand_over(), block.is_strict(index)
-            connection.send(Run(function, batch, block.received_ms, context.started_ms, loggers, trace, is_strict))
+            trace = tracing.hand_over()
+            connection.send(Run(function, batch, block.received_ms, context.started_ms, loggers, trace))
             while not isinstance(message := self._receive(connection), Outcome):
                 if isinstance(message, CallRequest):
                     connection.send(_serve_call(message, context))

@@ -1,13 +1,11 @@
 """Journals and replays on the command line."""
 
-from typing import Any
-
 import pytest
 
 from raftsched.client import InvalidField
 from raftsched.testing import LocalCluster
 from tests.unit.cli import flows
-from tests.unit.cli.flows import cli, lenient, part, repeated_by_replay, run, strict, why
+from tests.unit.cli.flows import cli, part, repeated_by_replay, run, why
 
 cluster = flows.cluster
 
@@ -83,9 +81,8 @@ def test_a_long_journal_is_shown_in_parts(cluster: LocalCluster, monkeypatch: py
     assert cli.text("job", "journal", str(part.using(delay=60).send("a").job_id)) == "the job has not run yet\n"
 
 
-@pytest.mark.parametrize("task", [strict, lenient], ids=["strict", "lenient"])
-def test_a_handled_child_is_shown_as_such_and_not_replayed_with_all(cluster: LocalCluster, task: Any) -> None:
-    run(cluster, "spawn fail, catch, step b, await paid", task)
+def test_a_handled_child_is_shown_as_such_and_not_replayed_with_all(cluster: LocalCluster) -> None:
+    run(cluster, "spawn fail, catch, step b, await paid")
     assert "DEAD_LETTER, handled" in cli.text("execution", "journal", "1")
     assert "handled: " in cli.text("execution", "tree", "1", "--failed")
     assert "dead-letter discard 2" in why("FAILED", job=2)

@@ -57,29 +57,25 @@ def test_only_unreached_patches_before_a_call_are_passed_over() -> None:
 
 
 @pytest.mark.parametrize(
-    ("raised", "strict", "lenient"),
+    ("raised", "expected"),
     [
-        ("step", (set(), set()), ({"early"}, {3})),
-        ("wrapped", ({"beside"}, set()), ({"beside"}, {3})),
-        ("earlier child", (set(), set()), (set(), {1, 3})),
-        ("latest child", (set(), {2}), (set(), {2, 3})),
-        ("timeout", (set(), set()), (set(), {3})),
-        ("other", (set(), set()), ({"beside"}, {2, 3})),
+        ("step", (set(), set())),
+        ("wrapped", ({"beside"}, set())),
+        ("earlier child", (set(), set())),
+        ("latest child", (set(), {2})),
+        ("timeout", (set(), set())),
+        ("other", (set(), set())),
     ],
 )
-def test_the_unhandled_failures(raised: str, strict: object, lenient: object) -> None:
+def test_the_unhandled_failures(raised: str, expected: object) -> None:
     errors = {name: ValueError() for name in ("step", "wrapped", "earlier child", "latest child", "timeout", "other")}
     errors["wrapped"].__cause__ = ExceptionGroup("", [beside := ValueError()])
     errors["other"].__context__ = errors["step"]
-    for is_strict, expected in ((True, strict), (False, lenient)):
-        failures = Failures(is_strict=is_strict)
-        failures.add_step(errors["step"], Identity(STEP, "early"), is_concurrent=False, is_remembered=False)
-        failures.add_timeout(errors["timeout"], Identity(WAIT), is_remembered=False)
-        failures.add_wait([1, 3])
-        failures.add_child(errors["earlier child"], 1)
-        failures.calls += 1
-        failures.add_wait([2])
-        failures.add_step(beside, Identity(STEP, "beside"), is_concurrent=True, is_remembered=False)
-        failures.add_child(errors["latest child"], 2)
-        failures.noticed |= {1, 2}
-        assert failures.unhandled(errors[raised]) == expected
+    failures = Failures()
+    failures.add_step(errors["step"], Identity(STEP, "early"), is_concurrent=False, is_remembered=False)
+    failures.add_timeout(errors["timeout"], Identity(WAIT), is_remembered=False)
+    failures.add_child(errors["earlier child"], 1)
+    failures.calls += 1
+    failures.add_step(beside, Identity(STEP, "beside"), is_concurrent=True, is_remembered=False)
+    failures.add_child(errors["latest child"], 2)
+    assert failures.unhandled(errors[raised]) == expected

@@ -19,8 +19,8 @@ class Receipt:
     total: Decimal
 
 
-def untyped(*, is_strict: bool = True) -> StepCodec:
-    return StepCodec(mock.Mock(), is_strict=is_strict, max_bytes=1 << 16)
+def untyped() -> StepCodec:
+    return StepCodec(mock.Mock(), max_bytes=1 << 16)
 
 
 @pytest.mark.parametrize(
@@ -46,13 +46,8 @@ def test_other_programs_can_read_the_value() -> None:
 
     stored = untyped().encode(annotated())
     assert json.loads(stored)["value"] == {"total": "1.50"}
-    assert StepCodec(annotated, is_strict=True, max_bytes=1 << 16).decode(stored) == annotated()
+    assert StepCodec(annotated, max_bytes=1 << 16).decode(stored) == annotated()
     assert untyped().encode({"a": [1, "b"]}) == b'{"a":[1,"b"]}'
-
-
-def test_a_handler_that_is_not_strict_gets_plain_json() -> None:
-    codec = untyped(is_strict=False)
-    assert codec.decode(codec.encode((Decimal("1.50"),))) == ["1.50"]
 
 
 def test_a_missing_class_is_named() -> None:

@@ -1,6 +1,5 @@
-"""`App` gives its tasks long retries and strict flows, and its default policy may change during a rollout."""
+"""`App` gives its tasks long retries, and its default policy may change during a rollout."""
 
-import asyncio
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -13,7 +12,6 @@ import sqlalchemy as sql
 from raftsched import (
     LONG_RETRY,
     App,
-    Context,
     IdempotencyConflict,
     InvalidField,
     JobState,
@@ -21,15 +19,12 @@ from raftsched import (
     RetryPolicy,
     Task,
     Worker,
-    current_context,
 )
 from raftsched.client.messages import convert
 from raftsched.client.messages.task_payloads import attached_rules
 from raftsched.outbox.sqlalchemy import Outbox
 from raftsched.testing import LocalCluster
 from raftsched.v1 import job_pb2
-from tests.unit.client.tasks.typed_step import is_strict
-from tests.waiting import DEADLINE_S
 
 MONDAY = datetime(2030, 1, 7, tzinfo=UTC)
 PICKY = replace(LONG_RETRY, max_attempts=20, non_retryable_errors=("ValueError",))
@@ -164,40 +159,11 @@ def test_an_applications_policy_replaces_the_default_and_restricts_quick_attempt
         App(retry=5)
 
 
-@pytest.mark.parametrize("given", [{}, {"strict": None}, {"strict": True}, {"strict": False}], ids=str)
-def test_flows_are_strict_unless_they_say_otherwise(cluster: LocalCluster, given: dict[str, Any]) -> None:
-    app, seen = App(), []
-
-    def flow(_context: Context) -> None:
-        seen.append(is_strict())
-
-    app.task(name="task", **given)(lambda: flow(current_context())).send()
-    app.handler("handler", **given)(flow)
-    app.fallback(**given)(flow)
-    cluster.client.create("handler")
-    cluster.client.create("unknown")
-    cluster.add_worker(app)
-    cluster.run_until_idle()
-    assert seen == [given != {"strict": False}] * 3
-
-
-def test_a_waiting_flow_that_was_not_strict_continues_with_its_journal(cluster: LocalCluster) -> None:
-    effects = []
-
-    def flow() -> str:
-        day = current_context().step("book", lambda: effects.append("booked") or MONDAY.date())
-        current_context().sleep(60)
-        return day
-
-    lenient, strict = App(), App()
-    sent = lenient.task(name="flow", strict=False)(flow).send()
-    strict.task(name="flow")(flow)
-    cluster.add_worker(lenient)
-    cluster.run_until_idle()
-    lenient.reconfigure(queues=["retired"])
-    cluster.add_worker(strict)
-    cluster.advance(60)
-    assert (sent.result(0), effects) == ("2030-01-07", ["booked"])
+def test_there_is_no_option_for_another_kind_of_flow() -> None:
+    with pytest.raises((TypeError, InvalidField), match="strict"):
+        App().task(name="task", strict=False)(lambda: None)
+    with pytest.raises(TypeError, match="strict"):
+        App().handler("handler", strict=False)
 
 
 def test_a_rollout_of_another_default_policy(cluster: LocalCluster) -> None:
@@ -236,22 +202,6 @@ def test_a_rollout_of_another_default_policy(cluster: LocalCluster) -> None:
     # A rollback restores the earlier policy.
     assert old.refresh_schedules().changed == 1
     assert [one.job.retry.max_attempts for one in old.schedules()] == [3]
-
-
-@pytest.mark.suite("long")
-async def test_a_handler_process_is_as_strict_as_the_task_of_its_worker(address: str) -> None:
-    apps = [App([address], queues=[queue], processes=1) for queue in ("lenient", "strict")]
-    tasks = [app.task(name="rollout.flow", process=True, strict=app is apps[1])(is_strict) for app in apps]
-    async with asyncio.TaskGroup() as group:
-        for app in apps:
-            group.create_task(app.serve())
-        try:
-            for task in tasks:
-                sent = [await task.using(queue=queue).asend() for queue in ("lenient", "strict")]
-                assert [await one.aresult(DEADLINE_S) for one in sent] == [False, True]
-        finally:
-            for app in apps:
-                app.stop()
 
 
 def through_outbox(cluster: LocalCluster, prepared: Any, request_id: str) -> None:

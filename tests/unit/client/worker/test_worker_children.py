@@ -76,7 +76,7 @@ async def test_a_wait_during_a_drain_stays_a_wait(node: str) -> None:
 @pytest.mark.parametrize("process", [False, True])
 async def test_a_worker_follows_the_journal(node: str, caplog: pytest.LogCaptureFixture, process: bool) -> None:
     app = Worker([node], queues=[f"journal-{process:d}"], concurrency=1)
-    task = app.task(strict=True, process=process, retry=RetryPolicy(max_attempts=2, initial_backoff=0.001))
+    task = app.task(process=process, retry=RetryPolicy(max_attempts=2, initial_backoff=0.001))
     async with Client([node]) as client:
         staged, early = await client.create_many([task(one).prepare().spec for one in (stages, returns_early)])
         serving = asyncio.create_task(app.serve())
@@ -93,7 +93,7 @@ async def test_a_worker_follows_the_journal(node: str, caplog: pytest.LogCapture
 
 async def test_a_handler_in_a_process_sleeps_and_retries_a_step(node: str) -> None:
     app = Worker([node], queues=["sleeping"], concurrency=1)
-    task = app.task(strict=True, process=True)(sleeps_and_gives_up)
+    task = app.task(process=True)(sleeps_and_gives_up)
     async with Client([node]) as client:
         (job,) = await client.create_many([task.prepare().spec])
         serving = asyncio.create_task(app.serve())
