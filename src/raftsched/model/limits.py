@@ -229,6 +229,8 @@ JOURNAL_MAX_ENTRIES = 1_000_000
 # How far from the end of its journal a replay can begin. It forgets those entries in one command.
 REPLAY_FROM_MAX_ENTRIES = 5_000
 REPLAY_FROM_MAX_BYTES = 64 << 20
+# The replays of one flow that start afresh.
+STARTS_AFRESH_MAX = 100
 JOURNAL_WARNING_MAX_LENGTH = 1_000
 PATCH_NAME_MAX_LENGTH = 150
 SLEEP_NAME_MAX_LENGTH = 150

@@ -302,7 +302,7 @@ class KeyClaimed(NamedTuple):
 
     If `claimed` is true, the caller now owns the key. Otherwise another lease owns it, or the key is `completed`: an
     owner has done the work and stored its `result`. `token` is the fencing token of the owner. `is_spared` says that
-    an open circuit breaker covers a claimed step.
+    an open circuit breaker covers a claimed step, and `step_key` is that step's own idempotency key, if it has one.
     """
 
     claimed: bool
@@ -311,6 +311,7 @@ class KeyClaimed(NamedTuple):
     token: int
     expiry_ms: int
     is_spared: bool = False
+    step_key: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -158,6 +158,8 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
             expire_time=timestamp(result.expiry_ms) if result.expiry_ms else None,
             index=self._gate.response_index,
         )
+        if result.step_key:
+            claim.step_key = result.step_key
         if result.is_spared:
             claim.is_spared = True
         return dedup_pb2.KeyOutcome(claim=claim)

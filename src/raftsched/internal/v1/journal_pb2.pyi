@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class StoredJournal(_message.Message):
-    __slots__ = ("id", "execution", "length", "is_replayed", "payload_digest", "strict", "warning", "warning_token", "lease_key")
+    __slots__ = ("id", "execution", "length", "is_replayed", "payload_digest", "strict", "warning", "warning_token", "lease_key", "earlier")
     ID_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_FIELD_NUMBER: _ClassVar[int]
     LENGTH_FIELD_NUMBER: _ClassVar[int]
@@ -17,6 +17,7 @@ class StoredJournal(_message.Message):
     WARNING_FIELD_NUMBER: _ClassVar[int]
     WARNING_TOKEN_FIELD_NUMBER: _ClassVar[int]
     LEASE_KEY_FIELD_NUMBER: _ClassVar[int]
+    EARLIER_FIELD_NUMBER: _ClassVar[int]
     id: int
     execution: int
     length: int
@@ -26,18 +27,23 @@ class StoredJournal(_message.Message):
     warning: str
     warning_token: int
     lease_key: bytes
-    def __init__(self, id: _Optional[int] = ..., execution: _Optional[int] = ..., length: _Optional[int] = ..., is_replayed: bool = ..., payload_digest: _Optional[bytes] = ..., strict: bool = ..., warning: _Optional[str] = ..., warning_token: _Optional[int] = ..., lease_key: _Optional[bytes] = ...) -> None: ...
+    earlier: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, id: _Optional[int] = ..., execution: _Optional[int] = ..., length: _Optional[int] = ..., is_replayed: bool = ..., payload_digest: _Optional[bytes] = ..., strict: bool = ..., warning: _Optional[str] = ..., warning_token: _Optional[int] = ..., lease_key: _Optional[bytes] = ..., earlier: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class StoredJournalEntry(_message.Message):
-    __slots__ = ("entry", "token", "handled_showings", "handled_failures", "waits")
+    __slots__ = ("entry", "token", "handled_showings", "handled_failures", "waits", "has_own_key", "key_renewals")
     ENTRY_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     HANDLED_SHOWINGS_FIELD_NUMBER: _ClassVar[int]
     HANDLED_FAILURES_FIELD_NUMBER: _ClassVar[int]
     WAITS_FIELD_NUMBER: _ClassVar[int]
+    HAS_OWN_KEY_FIELD_NUMBER: _ClassVar[int]
+    KEY_RENEWALS_FIELD_NUMBER: _ClassVar[int]
     entry: _child_pb2.JournalEntry
     token: int
     handled_showings: int
     handled_failures: int
     waits: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, entry: _Optional[_Union[_child_pb2.JournalEntry, _Mapping]] = ..., token: _Optional[int] = ..., handled_showings: _Optional[int] = ..., handled_failures: _Optional[int] = ..., waits: _Optional[_Iterable[int]] = ...) -> None: ...
+    has_own_key: bool
+    key_renewals: int
+    def __init__(self, entry: _Optional[_Union[_child_pb2.JournalEntry, _Mapping]] = ..., token: _Optional[int] = ..., handled_showings: _Optional[int] = ..., handled_failures: _Optional[int] = ..., waits: _Optional[_Iterable[int]] = ..., has_own_key: bool = ..., key_renewals: _Optional[int] = ...) -> None: ...

@@ -4,6 +4,7 @@
     JOURNAL, journal u64, ENTRY, position u32 -> StoredJournalEntry
     JOURNAL, journal u64, INDEX, identity -> the position u32 of the newest entry with that identity
     JOURNAL, journal u64, UNHANDLED, StoredJournalEntry.token u64, position u32 -> empty
+    JOURNAL, journal u64, FORGOTTEN, identity -> what decides the key of a forgotten step, as a StoredJournalEntry
     BY_LEASE, token u64, hash of the idempotency key -> execution u64, for a step's end that names no execution
     TO_FORGET, journal u64 -> empty: these rows have yet to be deleted
 
@@ -23,7 +24,7 @@ from raftsched.store.jobs import movable_payloads, payloads
 from raftsched.store.writer import Writer
 from raftsched.v1.child_pb2 import JOURNAL_ENTRY_TYPE_SPAWN, JOURNAL_OUTCOME_DONE, JOURNAL_OUTCOME_PENDING, JournalEntry
 
-ENTRY, INDEX, UNHANDLED = b"e", b"i", b"u"
+ENTRY, FORGOTTEN, INDEX, UNHANDLED = b"e", b"f", b"i", b"u"
 # A key in `meta`, for the fields of Start.
 META_START = b"journals_start"
 
@@ -94,6 +95,18 @@ def identity_of(entry_type: int, name: str) -> bytes:
 def find(reader: Reads, journal: int, identity: bytes) -> StoredJournalEntry | None:
     value = reader.get(reader.tables.families, key_of(JOURNAL, journal) + INDEX + identity)
     return get(reader, journal, keys.unpack_small_id(value)) if value else None
+
+
+def find_forgotten(reader: Reads, journal: int, identity: bytes) -> StoredJournalEntry | None:
+    value = reader.get(reader.tables.families, key_of(JOURNAL, journal) + FORGOTTEN + identity)
+    return StoredJournalEntry.FromString(value) if value else None
+
+
+def put_forgotten(writer: Writer, journal: int, identity: bytes, stored: StoredJournalEntry) -> None:
+    kept = StoredJournalEntry(has_own_key=stored.has_own_key, key_renewals=stored.key_renewals)
+    kept.entry.outcome = stored.entry.outcome
+    key = key_of(JOURNAL, journal) + FORGOTTEN + identity
+    writer.put(writer.tables.families, key, kept.SerializeToString(deterministic=True))
 
 
 def find_spawn(reader: Reads, journal: int, key: str) -> StoredJournalEntry | None:

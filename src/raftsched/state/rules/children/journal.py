@@ -28,6 +28,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import JournalAmended
 from raftsched.state.rules.children import parents
+from raftsched.state.rules.children.step_keys import RUN_KEY, StepKey
 from raftsched.store import keys, rows
 from raftsched.store.executions import journals
 from raftsched.store.executions.families import Spawn
@@ -64,11 +65,11 @@ class Run:
             problem = f"an execution can make at most {limit:,} steps, spawns and waits; move some into children"
             raise InvalidField(problem, field="execution_id", limit=str(limit))
 
-    def append(self, identity: bytes, entry: JournalEntry) -> StoredJournalEntry:
+    def append(self, identity: bytes, entry: JournalEntry, key: StepKey = RUN_KEY) -> StoredJournalEntry:
         entry.start_time.FromMilliseconds(self._context.now_ms)
         if entry.outcome == JOURNAL_OUTCOME_DONE:
             entry.end_time.CopyFrom(entry.start_time)
-        stored = StoredJournalEntry(entry=entry, token=self.token)
+        stored = StoredJournalEntry(entry=entry, token=self.token, has_own_key=key.is_own, key_renewals=key.renewals)
         journals.append(self._writer, self.journal, identity, stored)
         return stored
 

@@ -8,6 +8,7 @@ store/executions/journal_cuts.py finds that end.
 """
 
 from raftsched.internal.v1.journal_pb2 import StoredJournal
+from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.children import cancelling, orphans, parents
 from raftsched.state.rules.children.journal import journal_for, unhandle_spawn
@@ -40,6 +41,8 @@ def on_replayed(context: ApplyContext, execution: int, execution_row: bytes, rep
         afresh = afresh or journal.payload_digest != journals.payload_digest(writer, replay, replay_row)
         if not afresh:
             _continue_journal(context, journal, replay)
+        elif context.level >= levels.DETAILED_JOURNALS:
+            _leave_journal(context, journal, journal_for(context, replay, replay_row))
     if family := families.of_execution(writer, execution):
         (_leave_family if afresh else _continue_family)(context, family, replay)
 
@@ -60,6 +63,8 @@ def forget_from(context: ApplyContext, execution: int, execution_row: bytes, fro
     identities = [journal_cuts.identity_of(stored.entry) for stored in cut.forgotten]
     for identity, stored in zip(identities, cut.forgotten, strict=True):
         journals.remove(writer, journal.id, identity, stored)
+        if stored.entry.type == JOURNAL_ENTRY_TYPE_STEP and context.level >= levels.DETAILED_JOURNALS:
+            journals.put_forgotten(writer, journal.id, identity, stored)
     for name, position in cut.kept_calls.items():
         journals.index(writer, journal.id, journals.identity_of(JOURNAL_ENTRY_TYPE_STEP, name), position)
     for spawned in cut.spawns:
@@ -124,6 +129,17 @@ def _continue_journal(context: ApplyContext, journal: StoredJournal, replay: int
         elif entry.outcome == JOURNAL_OUTCOME_RESULT_LOST:
             entry.outcome, entry.value, entry.encoding = JOURNAL_OUTCOME_DONE, b"null", RESULT_ENCODING_JSON
         journals.replace(writer, journal.id, stored)
+
+
+def _leave_journal(context: ApplyContext, left: StoredJournal, empty: StoredJournal) -> None:
+    """Keeps the entries for as long as the replay, because they decide the keys of its steps (step_keys.py)."""
+    if left.length or left.earlier or left.id != left.execution:
+        left.is_replayed = True
+        empty.earlier[:] = [left.id, *left.earlier]
+        if left.HasField("strict"):
+            empty.strict = left.strict
+        journals.put(context.writer, left)
+        journals.put(context.writer, empty)
 
 
 def _continue_family(context: ApplyContext, family: Family, replay: int) -> None:

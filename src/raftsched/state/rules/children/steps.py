@@ -9,7 +9,7 @@ from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, JobStateForbids, KeyNotOwned
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import KeyClaimed
-from raftsched.state.rules.children import cancelling
+from raftsched.state.rules.children import cancelling, step_keys
 from raftsched.state.rules.children.journal import Run, go_past_failures
 from raftsched.state.rules.circuits import of_work
 from raftsched.store import keys, rows
@@ -62,8 +62,15 @@ def claim(context: ApplyContext, command: ClaimKey, unjournaled: DedupRow | None
         return KeyClaimed(False, True, stored.entry.value, stored.token, families.NEVER_MS)
     if cancelling.is_being_cancelled(context, command.execution, execution_row):
         raise JobStateForbids("The execution is being cancelled, so it cannot begin a step.")
+    wants_own = call.uses_own_key and context.level >= levels.DETAILED_JOURNALS
+    # A step that has begun outside a journal has had the run's key.
+    key = step_keys.decide(context.writer, run.journal, identity, stored, wants_own=wants_own and not unjournaled)
+    if key.is_own and not wants_own:
+        # This worker would repeat the effect under another key, so it must leave the step to a newer one.
+        return KeyClaimed(False, False, b"", 0, 0)
+    step_key = key.text(command.key.partition(SEPARATOR)[0], name)
     is_spared = bool(context.limits.circuits.breakers) and of_work.spares(context, execution_row)
-    granted = KeyClaimed(True, False, b"", command.token, families.NEVER_MS, is_spared)
+    granted = KeyClaimed(True, False, b"", command.token, families.NEVER_MS, is_spared, step_key)
     if stored and stored.token == command.token and call.repeat <= stored.entry.repeat:
         # The claim has arrived before.
         return granted
@@ -73,16 +80,16 @@ def claim(context: ApplyContext, command: ClaimKey, unjournaled: DedupRow | None
     # The step's own earlier failure may just have become handled.
     stored = stored and run.find(identity)
     if stored is None:
-        run.append(identity, entry)
+        run.append(identity, entry, key)
     elif stored.entry.handled:
         entry.repeat = stored.entry.repeat + 1
-        run.append(identity, entry)
+        run.append(identity, entry, key)
     else:
         entry.position, entry.repeat = stored.entry.position, stored.entry.repeat
         entry.concurrent |= stored.entry.concurrent
         entry.start_time.FromMilliseconds(context.now_ms)
         stored.entry.CopyFrom(entry)
-        stored.token = command.token
+        stored.token, (stored.has_own_key, stored.key_renewals) = command.token, key
         run.replace(stored)
     if not command.HasField("step"):
         _index_by_lease(context, run, _lease_key(command))

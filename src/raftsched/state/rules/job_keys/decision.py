@@ -117,7 +117,9 @@ def _stored(context: ApplyContext, packed_job: bytes, job_row: bytes, execution_
         if one.is_replay and not one.has_begun:
             replay = job_row[rows.JOB_LAST_EXECUTION]
             has_progress = context.writer.get(context.tables.progress, replay) is not None
-            one.continues = has_progress or journals.of_execution(context.writer, keys.unpack_id(replay)) is not None
+            journal = journals.of_execution(context.writer, keys.unpack_id(replay))
+            starts_afresh = journal is None or (journal.earlier and journal.id == journal.execution)
+            one.continues = has_progress or not starts_afresh
     else:
         time_ms = rows.number_at(job_row, rows.JOB_SCHEDULED_FOR)
         one.is_past_deadline = start_deadline.has_passed(context, profile, time_ms, 0)

@@ -54,4 +54,5 @@ def remove_journal(context: ApplyContext, journal: StoredJournal) -> None:
     if journal.lease_key:
         writer.delete(table, journal.lease_key)
     if not journal.is_replayed:
-        writer.put(table, families.key_of(families.TO_FORGET, journal.id), b"")
+        for one in (journal.id, *journal.earlier):
+            writer.put(table, families.key_of(families.TO_FORGET, one), b"")

@@ -73,8 +73,11 @@ class Flow(Parent):
     def die(self) -> None:
         self.node.fail(self.token, [self.id], permanent=True)
 
-    def replay(self, *, afresh: bool = False) -> None:
-        self.node.want(Replayed, command_pb2.ReplayDeadLetters(executions=keys.pack_id(self.id), afresh=afresh))
+    def replay_command(self, **how: Any) -> command_pb2.ReplayDeadLetters:
+        return command_pb2.ReplayDeadLetters(executions=keys.pack_id(self.id), **how)
+
+    def replay(self, **how: Any) -> None:
+        self.node.want(Replayed, self.replay_command(**how))
         self.lease()
 
     def signal(self, name: str) -> None:
