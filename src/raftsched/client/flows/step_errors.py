@@ -2,6 +2,8 @@
 
 The JSON lists the error, and then the errors that it refers to by index: its cause, the members of a group, and errors
 in attributes. No `__init__` runs during the rebuilding, because its parameters need not be the error's `args`.
+
+What could not be stored raises when it is read, so that no later run continues with a default in its place.
 """
 
 import asyncio
@@ -12,6 +14,7 @@ from collections.abc import Iterator, Mapping
 from types import MemberDescriptorType
 from typing import Any
 
+from raftsched.client.flows import pydantic_errors
 from raftsched.client.flows.classes import loaded_class, name_of
 from raftsched.client.flows.values import Shape, Shapes
 from raftsched.client.messages.failure_reports import MAX_CLASSES, class_names, truncate
@@ -105,17 +108,25 @@ class _Writer(Shapes):
     def _record(self, error: BaseException) -> dict[str, Any]:
         classes = [name_of(kind) for kind in type(error).__mro__ if issubclass(kind, BaseException)]
         members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
-        attributes = {name: part for name, value in _attributes(error) if (part := self._part(value))}
+        given = dict(_attributes(error))
+        attributes = {name: part for name, value in given.items() if (part := self._part(value))}
         if "response" in vars(error) and "response" not in attributes:
             with _Optional("its response"):
                 attributes["response"] = self._response(vars(error)["response"])
-        return {
+        record = {
             "classes": classes[:MAX_CLASSES],
             "text": truncate(_text(error), self._limit_bytes),
             "members": list(filter(None, map(self._part, members))),
             "args": [self._part(one) or (truncate(_text(one), self._limit_bytes), None) for one in error.args],
             "attributes": attributes,
         }
+        if lost := [name for name in given if name not in attributes and not _is_built_in(error, name)]:
+            record["lost"] = lost
+        # With the smallest limit, the rest of the error is kept without these.
+        if pydantic_errors.is_its_class(type(error)) and self._limit_bytes > _PART_LIMITS_BYTES[-1]:
+            with _Optional("its errors"):
+                record["pydantic"] = pydantic_errors.split(error, self._part)
+        return record
 
     def _response(self, response: Any) -> tuple[Any, Shape]:
         """Keeps an HTTP response's status, body and headers. Its other objects, such as the request, have secrets."""
@@ -162,8 +173,7 @@ class _Reader(Shapes):
             kinds = (loaded_class(name, BaseException) for name in record["classes"])
             if (own := next(kinds)) is not None:
                 with _Optional("its exact class"):
-                    # The text may depend on an attribute that could not be stored.
-                    if str(self._build(own, index)).startswith(record["text"]) or _is_pydantics(own):
+                    if _is_faithful(self._build(own, index), record):
                         return self._errors[index]
             for base in filter(None, (own, *kinds)):
                 with _Optional(f"the base {base.__name__}"):
@@ -176,8 +186,8 @@ class _Reader(Shapes):
         if issubclass(kind, BaseExceptionGroup):
             members = [self.join(*part) for part in record["members"]]
             error = BaseExceptionGroup.__new__(kind, record["attributes"]["message"][0], members)
-        elif _is_pydantics(kind):
-            error = kind.from_exception_data(record["text"], [])
+        elif pydantic_errors.is_its_class(kind):
+            error = pydantic_errors.join(kind, record.get("pydantic"), self.join)
         else:
             error = kind.__new__(kind)
         self._errors[index] = error
@@ -187,19 +197,40 @@ class _Reader(Shapes):
         for name, part in record["attributes"].items():
             with _Optional(f"the attribute {name}"):
                 object.__setattr__(error, name, self.join(*part))
+                continue
+            if not _is_built_in(error, name):
+                record.setdefault("lost", []).append(name)
         return error
+
+
+def _is_faithful(error: BaseException, record: dict[str, Any]) -> bool:
+    """Whether the rebuilt error has the original's text, and no default that stands for a lost attribute."""
+    if pydantic_errors.is_its_class(type(error)):
+        return "pydantic" in record
+    return str(error).startswith(record["text"]) and not any(hasattr(error, name) for name in record.get("lost", ()))
+
+
+def _unreadable(name: str) -> property:
+    def read(error: BaseException) -> None:
+        raise AttributeError(f"a remembered {type(error).__name__} has lost its {name!r}: read that inside the step")
+
+    return property(read)
 
 
 def _stand_in(base: type, record: dict[str, Any]) -> type:
     """Returns a subclass of `base` and StepFailed, with the name and the text of the recorded error."""
     module, _, name = record["classes"][0].partition(":")
     names = {"__module__": __name__, "error_class": f"{module}.{name}", "__str__": lambda _self: record["text"]}
+    lost = [*record.get("lost", ()), *(pydantic_errors.READERS if pydantic_errors.is_its_class(base) else ())]
+    names |= {attribute: _unreadable(attribute) for attribute in lost}
     return type(name.rpartition(".")[2], (StepFailed,) if issubclass(StepFailed, base) else (base, StepFailed), names)
 
 
-def _is_pydantics(kind: type) -> bool:
-    """Whether this is Pydantic's ValidationError, which only its own factory can create."""
-    return kind.__name__ == "ValidationError" and kind.__module__.startswith("pydantic_core")
+def _is_built_in(error: BaseException, name: str) -> bool:
+    """Whether a traceback may read the attribute, such as `__cause__`, or an AttributeError's `obj`."""
+    return name.startswith("__") or any(
+        name in vars(one) for one in type(error).__mro__ if one.__module__ == "builtins"
+    )
 
 
 def _attributes(error: BaseException) -> Iterator[tuple[str, object]]:

@@ -12,6 +12,7 @@ import httpx
 import pydantic
 import pytest
 from django.core.exceptions import ValidationError
+from pydantic_core import PydanticCustomError
 
 from raftsched.client import InvalidField, RetryAfter, StepFailed
 from raftsched.client.flows.step_errors import rebuilt_error, stored_error
@@ -95,10 +96,61 @@ def test_an_error_without_an_attribute_keeps_its_class_and_text(amount: object) 
     assert (isinstance(copy, Declined), hasattr(copy, "amount"), str(copy)) == (True, False, stored.message)
 
 
-def test_pydantics_error_keeps_its_class() -> None:
+def test_a_default_of_the_class_does_not_replace_a_lost_attribute() -> None:
+    class Refused(Exception):
+        reason: object = None
+
+    error = Refused("no")
+    error.reason = threading.Lock()
+    copy = copy_of(error)
+    assert (isinstance(copy, Refused), str(copy)) == (True, "no")
+    with pytest.raises(AttributeError, match="has lost its 'reason': read that inside the step"):
+        _ = copy.reason
+
+
+class Order(pydantic.BaseModel):
+    quantity: int = pydantic.Field(gt=0)
+    sizes: list[int] = []
+    coupon: str = ""
+    country: str = ""
+
+    @pydantic.field_validator("coupon")
+    @classmethod
+    def is_current(cls, _coupon: str) -> str:
+        raise Declined(amount=3)
+
+    @pydantic.field_validator("country")
+    @classmethod
+    def is_served(cls, country: str) -> str:
+        raise PydanticCustomError("not_served", "we do not ship to {country}", {"country": country})
+
+
+def invalid(**fields: object) -> pydantic.ValidationError:
     with pytest.raises(pydantic.ValidationError) as raised:
-        pydantic.TypeAdapter(int).validate_python("a")
-    assert type(copy_of(raised.value)) is pydantic.ValidationError
+        Order(**fields)
+    return raised.value
+
+
+@pytest.mark.parametrize("fields", [{}, {"quantity": 0, "sizes": [1, "many"], "coupon": "old", "country": "AQ"}])
+def test_pydantics_error_answers_as_the_original(fields: dict[str, object]) -> None:
+    copy = copy_of(error := invalid(**fields))
+    assert type(copy) is pydantic.ValidationError
+    assert (repr(copy.errors()), str(copy), copy.json()) == (repr(error.errors()), str(error), error.json())
+
+
+def test_pydantics_error_keeps_all_but_an_input_that_is_too_large() -> None:
+    copy = copy_of(error := invalid(notes="x" * 100_000))
+    assert copy.errors(include_input=False) == error.errors(include_input=False)
+    with pytest.raises(TypeError, match="read it inside the step"):
+        bool(copy.errors()[0]["input"])
+
+
+def test_pydantics_error_with_too_many_errors_is_caught_but_cannot_list_them() -> None:
+    copy = copy_of(invalid(sizes=["many"] * 1_000))
+    assert isinstance(copy, pydantic.ValidationError)
+    assert str(copy).startswith("1001 validation errors")
+    with pytest.raises(AttributeError, match="has lost its 'errors'"):
+        copy.errors()
 
 
 @pytest.mark.parametrize("details", [b"", b"[]", b'{"name":"TypeError"}'])
