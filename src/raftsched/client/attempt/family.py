@@ -10,8 +10,8 @@ from typing import Any
 
 from raftsched.client.attempt.children import Children
 from raftsched.client.attempt.dedup import Calls
-from raftsched.client.errors import ChildFailed, InvalidField, WaitTimeout, permanent
-from raftsched.client.flows import sleeps
+from raftsched.client.errors import ChildFailed, InvalidField, NoResult, WaitTimeout, permanent
+from raftsched.client.flows import sleeps, timeouts
 from raftsched.client.flows.journal import PATCH, SLEEP_SIGNAL, SPAWN, WAIT, Identity, is_sleep_signal
 from raftsched.client.flows.run import Run, check_name, checking
 from raftsched.client.flows.steps import Steps
@@ -49,6 +49,7 @@ class Family:
     ) -> None:
         self.run = run
         self.steps = Steps(run, block, index, namespace=namespace, idempotency_key=idempotency_key, stopped=stopped)
+        self._sleeps = sleeps.Sleeps(run, has_detailed_journals=block.batch.has_detailed_journals)
         self._namespace = namespace
         self._uploads = itertools.count(1)
         # The spawns by number, and the highest number. They change under `run.lock`.
@@ -74,7 +75,7 @@ class Family:
                 response: child_pb2.SpawnChildrenResponse = await run.ask(calls, probe)
                 if not response.spawn:
                     offset = 0
-                    async for page, is_last in self._pages(jobs):
+                    async for page, is_last in self._pages(self._each(jobs, probe.key)):
                         request = page_of(offset=offset, last=is_last)
                         request.concurrent = operation.is_concurrent
                         request.jobs.extend(page.jobs)
@@ -126,22 +127,15 @@ class Family:
         entry = await self._wait(calls, limit, False, signals)
         return entry.signal or signals[0], _signal_value(entry)
 
-    async def sleep(self, calls: Calls, duration: timedelta | float) -> None:
-        """Applies rule J13."""
-        run, first = self.run, Identity(WAIT, signals=(SLEEP_SIGNAL,))
+    async def sleep(self, calls: Calls, duration: timedelta | float, name: str = "") -> None:
         with checking():
             length = sleeps.length_of(duration)
-        await run.admit(calls)
-        with run.operation("wait"):
-            call = first._replace(repeat=self._waits[first])
-            if await run.look_up(calls, call) is None:
-                await sleeps.check(run, call, length, partial(run.ask, calls))
-            self._waits[first] += 1
+        await self._sleeps.sleep(calls, length, name, is_until=False)
 
-    async def sleep_until(self, calls: Calls, end: datetime) -> None:
+    async def sleep_until(self, calls: Calls, end: datetime, name: str = "") -> None:
         with checking():
             length = sleeps.length_until(end)
-        await self.sleep(calls, length)
+        await self._sleeps.sleep(calls, length, name, is_until=True)
 
     async def patched(self, calls: Calls, name: str) -> bool:
         """Applies rule J8."""
@@ -165,6 +159,7 @@ class Family:
         """Returns the entry of a wait that is over. Raises Suspended or WaitTimeout."""
         run = self.run
         await run.admit(calls)
+        await run.order.catch_up(calls)
         with run.operation("wait"):
             request = self._wait_request(limit, fail_fast, signals)
             first = Identity(WAIT, through_spawn=request.through_spawn, fail_fast=request.fail_fast, signals=signals)
@@ -208,6 +203,7 @@ class Family:
         if response.HasField("entry"):
             self.run.recorded(Identity.of(response.entry))
         if response.outcome == child_pb2.WAIT_OUTCOME_SUSPEND:
+            await timeouts.refuse_suspension(self.run, calls, Identity(WAIT, signals=signals))
             self.run.suspend(f"waits for {_named(signals) or 'its children'}")
         return response.entry
 
@@ -218,17 +214,31 @@ class Family:
                 return error
         return ChildFailed("A child had failed when this wait ended.")
 
-    async def _pages(
-        self, jobs: Iterable[Any] | AsyncIterable[Any]
-    ) -> AsyncIterator[tuple[job_pb2.BatchCreateJobsRequest, bool]]:
+    async def _pages(self, jobs: AsyncIterator[Any]) -> AsyncIterator[tuple[job_pb2.BatchCreateJobsRequest, bool]]:
         """Yields the jobs in pages, each with whether it is the last."""
         batcher = Batcher(self._namespace, max_jobs=PAGE_JOBS, max_bytes=_PAGE_BYTES)
-        async for job in jobs if isinstance(jobs, AsyncIterable) else _each(jobs):
+        async for job in jobs:
             with checking():
                 full = batcher.add(self._spec_of(job))
             if full is not None:
                 yield full, False
         yield batcher.batch, True
+
+    async def _each(self, jobs: Iterable[Any] | AsyncIterable[Any], key: str) -> AsyncIterator[Any]:
+        """Yields the jobs of the spawn with this key."""
+        try:
+            if isinstance(jobs, AsyncIterable):
+                async for job in jobs:
+                    yield job
+            else:
+                for job in jobs:
+                    yield job
+        except (ChildFailed, NoResult):
+            # The iterable reads the results of other children, as every run can.
+            raise
+        except Exception as error:
+            self.run.spawn_errors[key] = error
+            raise
 
     def _spec_of(self, job: object) -> JobSpec:
         if isinstance(job, JobSpec):
@@ -253,8 +263,3 @@ def _signal_value(wait: JournalEntry) -> Any:
 def _is_negative(duration: object) -> bool:
     seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
     return isinstance(seconds, int | float) and seconds < 0
-
-
-async def _each(items: Iterable[Any]) -> AsyncIterator[Any]:
-    for item in items:
-        yield item

@@ -31,6 +31,7 @@ from raftsched.client.errors import (
 from raftsched.client.flows import transactions
 from raftsched.client.flows.failures import Failures
 from raftsched.client.flows.journal import CANCEL, SPAWN, STEP, WAIT, Identity, Journal, is_settled
+from raftsched.client.flows.ordering import Order
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.failure_reports import FinalFailure, report_of
 from raftsched.client.outcomes import PermanentError, Snooze, Suspended
@@ -101,8 +102,6 @@ class Run:
     would abandon the other operation halfway. For the same reason, no step begins while another `is_pausing`.
     """
 
-    is_strict = True
-
     def __init__(self, calls: Calls, notes: Notes, *, execution_id: int, token: int) -> None:
         self.calls = calls
         self.notes = notes
@@ -110,6 +109,12 @@ class Run:
         self.failures = Failures()
         # Whether the handler has declared that it ends early.
         self.ends_early = False
+        # The task or handler of a loose send that this run has made (J17); empty if there is none.
+        self.loose_send = ""
+        # By key, the errors that the iterables of spawns have raised. The journal lacks them, so a later run would not
+        # take the branch that catches one. Any new call but that spawn therefore ends the run with the error.
+        self.spawn_errors: dict[str, Exception] = {}
+        self.order = Order()
         # The outcome that `end` has fixed, and the exception that the handler gets for it.
         self.ending: BaseException | None = None
         self._refusal: BaseException | None = None
@@ -133,7 +138,7 @@ class Run:
             if not page.next_page_token:
                 break
             request.page_token = page.next_page_token
-        self.journal = Journal(entries)
+        self.journal, self.order = Journal(entries), Order(entries)
 
     def end(self, ending: BaseException, refusal: BaseException | None = None) -> NoReturn:
         """Fixes the run's outcome, unless it has one. Raises that outcome, or `refusal` in its place."""
@@ -153,6 +158,26 @@ class Run:
     def suspend(self, wait: str) -> NoReturn:
         self.notes.set_wait(wait)
         self.end(Suspended(wait))
+
+    def note_send(self, handler: str) -> None:
+        """Applies rule J17 to a job that the handler is about to create without a request id."""
+        if _in_operation.get() is not None or self.is_closed:
+            return
+        if isinstance(self._refusal, Suspended):
+            # The send is in a `finally` block, which the next run reaches too.
+            self._refuse(self._refusal)
+        if self._refusal is None:
+            self.loose_send = handler
+            if self.journal.has_wait_ahead:
+                self._end_for_loose_send()
+
+    def _end_for_loose_send(self) -> NoReturn:
+        text = (
+            f"This flow sends {self.loose_send} outside of a step, and waits afterwards. The code before a wait runs"
+            " again, and would repeat the send. Send it in a step, as in ctx.step('name', task.send, ...), or give it a"
+            " request id."
+        )
+        self.end(PermanentError(text))
 
     async def admit(self, calls: Calls) -> None:
         """Begins any call of the handler. Raises if the run has ended."""
@@ -260,10 +285,16 @@ class Run:
                 self.journal.reach(call)
                 if is_settled(entry):
                     return entry
+        if call.type == SPAWN:
+            self.spawn_errors.pop(call.name, None)
+        for error in [*self.spawn_errors.values()]:
+            self.end(error)
         if missed is not None:
             self._leave_journal(missed, call)
         if entry is None and (patch := self.journal.unknown_patch(_is_recent)):
             self._leave_to_newer_code(patch)
+        if call.type == WAIT and self.loose_send:
+            self._end_for_loose_send()
         if call.type in (STEP, SPAWN, WAIT) and (block := transactions.installed.open_block()):
             text = (
                 f"A rollback cannot undo {call}, which is inside {block}. Call it outside of the transaction, or open"
@@ -367,10 +398,14 @@ class Run:
             f" which is entry {missed.position} of its journal. Read changing values in a step, change code with"
             " patched(), and end early with end_early()."
         )
+        self.mismatch(missed, call, text)
+
+    def mismatch(self, entry: JournalEntry, call: Identity | None, text: str) -> NoReturn:
+        """Ends a run that differs from this entry, unless it only lacks a recent patch."""
         for patch in self.journal.patches_passed_over(call):
             if _is_recent(patch):
                 self._leave_to_newer_code(patch)
-        self.end(JournalMismatch(text, metadata={"position": str(missed.position)}))
+        self.end(JournalMismatch(text, metadata={"position": str(entry.position)}))
 
     def _leave_to_newer_code(self, patch: JournalEntry) -> NoReturn:
         self.snooze(_NEWER_CODE_SNOOZE_S, f"this worker's code lacks the patch {patch.name!r}")

@@ -1,0 +1,78 @@
+"""Finds a handler's `asyncio.timeout` or `asyncio.wait_for` around the current call. A suspension would drop its timer.
+
+asyncio does not list a task's timeouts. But the object of an `async with` block is among the references of the
+suspended coroutine, which the garbage collector reports. A timeout is found in the caller's task, and in tasks that
+await it directly or with `wait_for`. One around `gather`, `wait` or a TaskGroup is not.
+"""
+
+import asyncio
+import gc
+from collections.abc import Iterator
+from functools import partial
+from types import BuiltinMethodType, CoroutineType, MethodType
+from typing import Any
+
+from raftsched.client.attempt.dedup import BlockingCalls, Calls
+from raftsched.client.flows.journal import Identity
+from raftsched.client.flows.run import Run
+from raftsched.client.outcomes import PermanentError
+
+# The packages that call a handler. A timeout outside of their frames, such as a middleware's, is meant for one run.
+_CALLERS = ("raftsched.client.worker.", "raftsched.client.tasks.", "raftsched.django.", "raftsched.testing.")
+
+
+async def refuse_suspension(run: Run, calls: Calls, wait: Identity) -> None:
+    """Ends the run if the wait, which is about to suspend it, is inside a timeout."""
+    if await is_in_timeout(calls):
+        text = (
+            f"The asyncio timeout around {wait} would never fire, because a wait ends the handler's run. Remove it, and"
+            " limit a wait with its own argument, as in ctx.await_(..., timeout=3600)."
+        )
+        run.end(PermanentError(text))
+
+
+async def is_in_timeout(calls: Calls) -> bool:
+    if isinstance(calls, BlockingCalls) or (task := asyncio.current_task()) is None:
+        return False
+    # A running coroutine does not report its references, so another task looks.
+    return await asyncio.create_task(_has_timeout(task))
+
+
+async def _has_timeout(task: asyncio.Future[Any] | None) -> bool:
+    seen = set()
+    while task is not None and task not in seen:
+        seen.add(task)
+        for coroutine in reversed([*_coroutines(task)]):
+            frame = coroutine.cr_frame
+            if frame is not None and frame.f_globals.get("__name__", "").startswith(_CALLERS):
+                return False
+            if frame is not None and frame.f_code is asyncio.wait_for.__code__:
+                if frame.f_locals["timeout"] is not None:
+                    return True
+            elif any(isinstance(one, asyncio.Timeout) and one.when() is not None for one in _referents(coroutine)):
+                return True
+        task = _notified_by(task)
+    return False
+
+
+def _coroutines(task: asyncio.Future[Any]) -> Iterator["CoroutineType[Any, Any, Any]"]:
+    """Yields the task's stack, from the outside in."""
+    coroutine: Any = task.get_coro() if isinstance(task, asyncio.Task) else None
+    while isinstance(coroutine, CoroutineType):
+        yield coroutine
+        coroutine = coroutine.cr_await
+
+
+def _referents(owner: object) -> list[object]:
+    """Returns what the object refers to, with each bound method replaced by its object."""
+    return [one.__self__ if type(one) in (MethodType, BuiltinMethodType) else one for one in gc.get_referents(owner)]
+
+
+def _notified_by(future: asyncio.Future[Any]) -> asyncio.Future[Any] | None:
+    """Returns the task that the future's callback wakes. Python 3.11's `wait_for` has another future in between."""
+    for one in gc.get_referents(future):
+        if type(one) in (MethodType, BuiltinMethodType) and isinstance(one.__self__, asyncio.Task):
+            return one.__self__
+        if type(one) is partial and one.args and isinstance(one.args[0], asyncio.Future):
+            return one.args[0]
+    return None
