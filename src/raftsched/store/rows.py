@@ -66,7 +66,7 @@ DUE_COUNT = 1
 
 # The row of an execution. executions/blocks.py stores these rows.
 #   0 job u64 | 8 previous execution of the job u64 | 16 scheduled_for_ms u64
-#   24 cause u8 (raftsched.v1.ExecutionCause, 0: its schedule; the high bits are the four flags below)
+#   24 cause u8 (raftsched.v1.ExecutionCause, 0: its schedule; the high bits are the five flags below)
 #   25 payload_bytes u24 | 28 profile u32
 #   32 fired_ms u64 | 40 failures u16 | 42 suspicion u8 (model/suspicion.py) | 43 lost_leases u8
 #   44 attempt u16 (the latest attempt, 0: none) | 46 session u64 | 54 token u64 | 62 leased_ms u64 | 70 status u8
@@ -89,7 +89,9 @@ OLD_PAYLOAD = 0x20
 CANCEL_REQUESTED = 0x80
 # The failed attempt's retry is another job. The execution is cancelled when its backoff ends.
 HANDED_OVER = 0x10
-CAUSE_BITS = 0x0F
+# A step's try has failed, and the handler has made no progress since.
+FAILING_STEP = 0x08
+CAUSE_BITS = 0x07
 EXECUTION_PAYLOAD_BYTES = slice(25, 28)
 EXECUTION_PROFILE = slice(28, 32)
 EXECUTION_FIRED_MS = slice(32, 40)
@@ -326,6 +328,12 @@ class ExecutionRow:
 def cause_of(execution_row: bytes) -> int:
     """Returns the execution's raftsched.v1.ExecutionCause, without the flags. 0 means the job's schedule."""
     return execution_row[EXECUTION_CAUSE] & CAUSE_BITS
+
+
+def without_flags(execution_row: bytes, flags: int) -> bytes:
+    row = bytearray(execution_row)
+    row[EXECUTION_CAUSE] &= ~flags
+    return bytes(row)
 
 
 def number_at(row: bytes, part: slice) -> int:

@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class StoredJournal(_message.Message):
-    __slots__ = ("id", "execution", "length", "is_replayed", "payload_digest", "strict", "warning", "warning_token", "lease_key", "earlier")
+    __slots__ = ("id", "execution", "length", "is_replayed", "payload_digest", "strict", "warning", "warning_token", "lease_key", "failing_step", "failed_tries", "earlier")
     ID_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_FIELD_NUMBER: _ClassVar[int]
     LENGTH_FIELD_NUMBER: _ClassVar[int]
@@ -17,6 +17,8 @@ class StoredJournal(_message.Message):
     WARNING_FIELD_NUMBER: _ClassVar[int]
     WARNING_TOKEN_FIELD_NUMBER: _ClassVar[int]
     LEASE_KEY_FIELD_NUMBER: _ClassVar[int]
+    FAILING_STEP_FIELD_NUMBER: _ClassVar[int]
+    FAILED_TRIES_FIELD_NUMBER: _ClassVar[int]
     EARLIER_FIELD_NUMBER: _ClassVar[int]
     id: int
     execution: int
@@ -27,8 +29,10 @@ class StoredJournal(_message.Message):
     warning: str
     warning_token: int
     lease_key: bytes
+    failing_step: str
+    failed_tries: int
     earlier: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, id: _Optional[int] = ..., execution: _Optional[int] = ..., length: _Optional[int] = ..., is_replayed: bool = ..., payload_digest: _Optional[bytes] = ..., strict: bool = ..., warning: _Optional[str] = ..., warning_token: _Optional[int] = ..., lease_key: _Optional[bytes] = ..., earlier: _Optional[_Iterable[int]] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., execution: _Optional[int] = ..., length: _Optional[int] = ..., is_replayed: bool = ..., payload_digest: _Optional[bytes] = ..., strict: bool = ..., warning: _Optional[str] = ..., warning_token: _Optional[int] = ..., lease_key: _Optional[bytes] = ..., failing_step: _Optional[str] = ..., failed_tries: _Optional[int] = ..., earlier: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class StoredJournalEntry(_message.Message):
     __slots__ = ("entry", "token", "handled_showings", "handled_failures", "waits", "has_own_key", "key_renewals")

@@ -12,6 +12,7 @@ from raftsched.state.machine import Machine
 from raftsched.state.memory import job_history
 from raftsched.state.memory.alerts import AlertIndex, Rule, rules_of_job
 from raftsched.store import keys, rows
+from raftsched.store.executions import journals
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table
 from raftsched.v1.alert_pb2 import Alert
@@ -82,7 +83,8 @@ class SummaryWatch:
         if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED or dead_letter.job in rule.open:
             return False
         groups = machine.alerts.groups([rule.message.kind], machine.catalog.profile(job_row[rows.JOB_PROFILE]).source)
-        if dead_letter.failures < rule.message.failures or rule not in rules_of_job(groups, dead_letter.job, job_row):
+        failures = journals.failures_of(view, number, dead_letter)
+        if failures < rule.message.failures or rule not in rules_of_job(groups, dead_letter.job, job_row):
             return False
         newest = rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
         recent = job_history.newest_first(view, packed_job, newest, _RUNS_FOR_SUCCESS)

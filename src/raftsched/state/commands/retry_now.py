@@ -94,8 +94,9 @@ def _awaited(context: ApplyContext, execution_key: bytes, execution_row: bytes) 
 
 def _suspending_wait(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> families.Wait | None:
     _, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
-    is_snoozed = execution_row[rows.EXECUTION_STATUS] == ExecutionState.SNOOZED
-    return families.wait_under(context.writer, keys.unpack_id(execution_key), token) if is_snoozed else None
+    if not families.may_be_suspended(execution_row):
+        return None
+    return families.wait_under(context.writer, keys.unpack_id(execution_key), token)
 
 
 def _waiting_executions_of_job(context: ApplyContext, job: int, *, by_name: bool) -> list[Execution]:

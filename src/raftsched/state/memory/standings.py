@@ -121,7 +121,8 @@ def is_unsuccessful(execution_row: bytes) -> bool:
 
 
 def has_failed(execution_row: bytes) -> bool:
-    return is_dead(execution_row) or any(execution_row[rows.EXECUTION_FAILURES])
+    has_failing_step = bool(execution_row[rows.EXECUTION_CAUSE] & rows.FAILING_STEP)
+    return is_dead(execution_row) or any(execution_row[rows.EXECUTION_FAILURES]) or has_failing_step
 
 
 def has_succeeded(execution_row: bytes) -> bool:

@@ -235,7 +235,7 @@ def last_execution_row(view: View, job_row: bytes) -> bytes | None:
 
 def waiting_of(view: View, execution: int, execution_row: bytes) -> families.Wait | None:
     """Returns the wait in which the execution is suspended. Without a timeout, its deadline is `families.NEVER_MS`."""
-    if execution_row[rows.EXECUTION_STATUS] != ExecutionState.SNOOZED:
+    if not families.may_be_suspended(execution_row):
         return None
     return families.wait_under(view, execution, rows.ExecutionRow.unpack(execution_row).token)
 

@@ -92,7 +92,8 @@ class Cell:
         """
         if execution.row.status == ExecutionState.SNOOZED and not execution.row.token:
             return cls(states.RUN_STATE_PENDING, execution)
-        return cls(states.RUN_STATE_RUNNING if execution.waiting else _OF_EXECUTION[execution.row.status], execution)
+        is_waiting = execution.waiting and execution.row.status == ExecutionState.SNOOZED
+        return cls(states.RUN_STATE_RUNNING if is_waiting else _OF_EXECUTION[execution.row.status], execution)
 
 
 @dataclass(frozen=True, slots=True)

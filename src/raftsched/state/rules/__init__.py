@@ -4,9 +4,9 @@ Each part imports only the parts below it, which tests/unit/test_house.py checks
 
 * `audit`: the audit trail.
 * `search_texts`: removing the texts that callers have searched for.
-* `alerts`: raising and resolving alerts.
 * `requests`: idempotency keys and request ids.
 * `children`: spawning child jobs, and waiting for them or for signals.
+* `alerts`: raising and resolving alerts.
 * `retention`: deleting executions and jobs.
 * `replacement`: replacing and pruning jobs and workflows.
 * `stopping`: pausing a job, cancelling it, or ending its schedule.

@@ -33,7 +33,8 @@ from itertools import takewhile
 from typing import NamedTuple
 
 from raftsched.model.errors import ImpossibleState
-from raftsched.store import keys
+from raftsched.model.transitions import ExecutionState
+from raftsched.store import keys, rows
 from raftsched.store.cursors import ids_with_rows, keys_with_prefix, rows_beyond
 from raftsched.store.environment import Reads
 from raftsched.store.writer import Writer
@@ -383,8 +384,16 @@ def held_result(writer: Writer, family: Family) -> bytes:
     return Wait.unpack(value).result
 
 
+def may_be_suspended(execution_row: bytes) -> bool:
+    """Whether the execution is SNOOZED, or FAILED for a step's pause. Such a pause has not failed the attempt."""
+    if (status := execution_row[rows.EXECUTION_STATUS]) != ExecutionState.FAILED:
+        return status == ExecutionState.SNOOZED
+    has_failing_step = bool(execution_row[rows.EXECUTION_CAUSE] & rows.FAILING_STEP)
+    return has_failing_step and execution_row[rows.EXECUTION_ATTEMPT] > execution_row[rows.EXECUTION_FAILURES]
+
+
 def wait_under(reader: Reads, execution: int, token: int) -> Wait | None:
-    """Returns the wait that was recorded under this lease. A SNOOZED execution that has one is suspended in it."""
+    """Returns the wait that was recorded under this lease. An execution that `may_be_suspended` then is so."""
     family = of_execution(reader, execution)
     wait = wait_of(reader, family) if family else None
     return wait if wait and wait.token == token else None

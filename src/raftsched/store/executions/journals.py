@@ -82,6 +82,12 @@ def payload_digest(writer: Writer, execution: int, execution_row: bytes) -> byte
     return payloads.stored_digest(writer, table, key) or keys.digest_key((payloads.read_counted(writer, table, key),))
 
 
+def failures_of(reader: Reads, execution: int, row: rows.ExecutionRow) -> int:
+    """Returns the execution's failed attempts, plus the failed tries of its failing step."""
+    journal = of_execution(reader, execution) if row.flags & rows.FAILING_STEP else None
+    return row.failures + (journal.failed_tries if journal else 0)
+
+
 def is_unhandled(entry: JournalEntry) -> bool:
     """Whether the entry is a failure that the handler has not gone past."""
     return entry.outcome not in (JOURNAL_OUTCOME_PENDING, JOURNAL_OUTCOME_DONE) and not entry.handled

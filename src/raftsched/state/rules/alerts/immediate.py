@@ -21,6 +21,7 @@ from raftsched.state.memory.feed import Change
 from raftsched.state.rules.alerts import lifecycle, repeats, slow_lines, standard_error
 from raftsched.store import keys, rows
 from raftsched.store.environment import Reads
+from raftsched.store.executions import journals
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.failures import error_of
 from raftsched.store.executions.table import ExecutionReader
@@ -72,6 +73,15 @@ def raise_and_resolve(context: ApplyContext) -> None:
             _resolve_cleared_alerts(context, change)
         if groups := book.groups(_MAY_RAISE.get(change.type, ()), change.source):
             _raise_breaches(context, change, groups)
+
+
+def on_failed_try(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
+    """Evaluates the rules for repeated failures. A step's failed try is no event, since its execution goes on."""
+    source = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).source
+    if context.alerts.rules and (groups := context.alerts.groups([ALERT_KIND_REPEATED_FAILURES], source)):
+        change = Change(event_pb2.EVENT_TYPE_EXECUTION_FAILED, source)
+        change.execution_keys, change.execution_rows = [execution_key], [execution_row]
+        _raise_breaches(context, change, groups)
 
 
 def _executions_and_jobs(change: Change) -> tuple[ExecutionBatch | None, list[bytes]]:
@@ -211,9 +221,10 @@ def _breach(
         facts.since_time.CopyFrom(alerts.to_timestamp(context.now_ms - delay_ms))
     elif rule.message.kind == ALERT_KIND_REPEATED_FAILURES:
         packed_job, needed = keys.pack_id(execution.job), rule.message.failures
-        earlier = job_history.newest_first(context.writer, packed_job, execution.previous, needed - execution.failures)
+        own = journals.failures_of(context.writer, facts.execution_id, execution)
+        earlier = job_history.newest_first(context.writer, packed_job, execution.previous, needed - own)
         unsuccessful = takewhile(lambda found: found[1].status != ExecutionState.SUCCEEDED, earlier)
-        facts.failures = execution.failures + sum(other.failures for _, other in unsuccessful)
+        facts.failures = own + sum(journals.failures_of(context.writer, *other) for other in unsuccessful)
         if facts.failures < needed:
             return None
     return facts
@@ -327,5 +338,5 @@ def _find_unresolved_failure(reads: Reads, alert: Alert, job_row: bytes) -> tupl
 def _is_unresolved(alert: Alert, execution: rows.ExecutionRow) -> bool:
     if execution.status == ExecutionState.DEAD_LETTER:
         return not execution.replayed_as
-    is_retried = bool(execution.failures) and execution.status not in TERMINAL
+    is_retried = bool(execution.failures or execution.flags & rows.FAILING_STEP) and execution.status not in TERMINAL
     return is_retried and alert.kind == alert_pb2.ALERT_KIND_REPEATED_FAILURES

@@ -24,6 +24,7 @@ Invariants:
   as failed when the child is cancelled before it fires.
 * An execution is *suspended* if it is SNOOZED, and its family's wait has the token of its last lease. Like any SNOOZED
   execution it has an entry in the due index, at the wait's deadline, so timeouts and cancels need no rule of their own.
+  In the pause before a step's next try, it is FAILED instead (tries.py).
 * No wake-up is lost: if the wait of a suspended execution is over, its family is in TO_RECHECK, the stored queue of
   waits to evaluate again.
 * A command that may end a wait, such as a child's Ack, only adds to that queue. Parents wake or end after the entry's

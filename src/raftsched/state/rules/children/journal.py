@@ -52,7 +52,7 @@ class Run:
     def __init__(self, context: ApplyContext, execution: int, token: int, execution_row: bytes) -> None:
         self._context = context
         self._writer = context.writer
-        self._execution_row = execution_row
+        self.execution_row = execution_row
         self.token = token
         self.journal = journal_for(context, execution, execution_row)
 
@@ -89,11 +89,15 @@ class Run:
 
         A run that has left its journal gets none: with a random name for a step, it would be retried forever.
         """
-        row = self._execution_row
+        row = self.execution_row
         is_on_path = self.journal.warning_token != self.token
         if is_on_path and any(row[rows.EXECUTION_FAILURES]) and parents.is_leased(row, self.token):
-            reset = rows.changed_execution(row, attempt=1, failures=0)
-            self._context.executions.put(keys.pack_id(self.journal.execution), reset, same_state=True)
+            self.put_execution(rows.changed_execution(row, attempt=1, failures=0))
+
+    def put_execution(self, execution_row: bytes) -> None:
+        """Stores a change of the execution that keeps its state."""
+        self.execution_row = execution_row
+        self._context.executions.put(keys.pack_id(self.journal.execution), execution_row, same_state=True)
 
 
 def journal_for(context: ApplyContext, execution: int, execution_row: bytes) -> StoredJournal:

@@ -9,7 +9,7 @@ from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, JobStateForbids, KeyNotOwned
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import KeyClaimed
-from raftsched.state.rules.children import cancelling, step_keys
+from raftsched.state.rules.children import cancelling, step_keys, tries
 from raftsched.state.rules.children.journal import Run, go_past_failures
 from raftsched.state.rules.circuits import of_work
 from raftsched.store import keys, rows
@@ -130,11 +130,16 @@ def complete(context: ApplyContext, command: CompleteKey) -> bool:
     if call.HasField("error"):
         entry.outcome = JOURNAL_OUTCOME_FAILED if is_failure else JOURNAL_OUTCOME_RESULT_LOST
         entry.error.CopyFrom(call.error)
+        if is_failure and call.is_retried and context.level >= levels.FAILED_TRIES:
+            # Even in a later run, the next try must get an entry of its own.
+            entry.handled = True
+            tries.on_failure(context, run, entry)
     else:
         entry.outcome, entry.value, entry.encoding = JOURNAL_OUTCOME_DONE, command.result, RESULT_ENCODING_JSON
         # A worker that sends no `StepCall` would not report a run that has left its journal; see `reset_attempts`.
         if command.HasField("step"):
             run.reset_attempts()
+        tries.on_success(context, run, entry)
     run.replace(stored)
     return True
 

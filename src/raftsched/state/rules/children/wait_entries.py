@@ -8,7 +8,7 @@ from raftsched.model import levels, sleeps
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import WaitChecked
-from raftsched.state.rules.children import parents, signals, waiting
+from raftsched.state.rules.children import parents, signals, tries, waiting
 from raftsched.state.rules.children.journal import Run, go_past_failures
 from raftsched.state.rules.executions import at_most_once
 from raftsched.state.rules.row_budget import Budget
@@ -59,6 +59,8 @@ def apply_check_wait(context: ApplyContext, command: command_pb2.CheckWait) -> W
     parents.keep(context, family)
     if wait.is_for_nothing:
         families.put(context.writer, family._replace(waits_first=True))
+    if stored is None:
+        tries.on_wait(context, run, wait)
     if stored is None or stored.token != run.token:
         go_past_failures(context, run.journal, run.token)
         _note_strictness(context, run, command)

@@ -4,13 +4,12 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import limits, sleeps
 from raftsched.model.errors import InvalidField
 from raftsched.model.retry import SHUTDOWN_CLASS, WAITING_CLASS
-from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import WaitChecked
-from raftsched.state.rules.children import returning, signals
+from raftsched.state.rules.children import returning, signals, tries
 from raftsched.state.rules.executions import failures, retries
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.store import keys, rows
@@ -106,6 +105,12 @@ def snooze(context: ApplyContext, execution: int, execution_row: bytes, report: 
         execution_row = rows.changed_execution(execution_row, first_began_ms=0)
         # The wait may have ended while the report was on its way.
         families.recheck_later(context.writer, family.id)
+        if execution_row[rows.EXECUTION_CAUSE] & rows.FAILING_STEP and sleeps.is_pause(wait.signals):
+            journal = journals.of_execution(context.writer, execution)
+            if journal and (step := tries.paused_step(context, journal.id, wait)):
+                report = replace(report, classes=(step.entry.error.error_class,))
+                failures.pause(context, keys.pack_id(execution), execution_row, report)
+                return
     elif family and not {WAITING_CLASS, SHUTDOWN_CLASS}.intersection(report.classes):
         _reopen_timeout(context, execution, rows.number_at(execution_row, rows.EXECUTION_TOKEN))
     failures.snooze(context, keys.pack_id(execution), execution_row, report)
@@ -141,7 +146,7 @@ def recheck(context: ApplyContext, family_id: int, _item: bytes) -> None:
     execution_key = keys.pack_id(family.execution)
     (execution_row,) = context.executions.get_all([execution_key])
     row = rows.ExecutionRow.unpack(execution_row)
-    if row.status != ExecutionState.SNOOZED or row.token != wait.token:
+    if not families.may_be_suspended(execution_row) or row.token != wait.token:
         return
     if row.cancel_requested or trees.is_cancelled(context.writer, context.executions, family):
         # Either an ancestor was cancelled, or the handler was asked to stop and returned anyway. Such a return normally

@@ -17,7 +17,21 @@ def on_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:
     if context.worker_circuits.all.count:
         of_workers.note_successes(context, succeeded)
     if context.limits.circuits.by_slot:
-        of_work.note_successes(context, succeeded)
+        of_work.note_successes(context, succeeded, context.limits.circuits.by_slot)
+
+
+def on_stage_done(context: ApplyContext, waiting: ExecutionBatch) -> None:
+    """Takes a run that begins a wait after a step's success; see children/tries.py."""
+    if context.worker_circuits.all.count:
+        of_workers.note_successes(context, waiting)
+    if context.limits.circuits.open:
+        of_work.note_successes(context, waiting, context.limits.circuits.open)
+
+
+def on_failed_try(context: ApplyContext, tried: ExecutionBatch, failure: Failure) -> None:
+    """Counts a step's try that its worker repeats, so its error is retryable whatever the job's policy says."""
+    attempts = streaks.attempts_of(tried, context.catalog.columns(tried["profile"]))
+    of_work.note_failures(context, tried, attempts, [failure], of_workers.note_failures(context, tried, attempts))
 
 
 def on_failures(context: ApplyContext, ended: ExecutionBatch, details: Sequence[Failure]) -> Iterator[tuple[int, int]]:

@@ -13,7 +13,7 @@ hosts. Jobs with `fifo` must not be overtaken. And under the stopped clock of a 
 time, an open circuit would stop all work.
 """
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from itertools import compress
 
 import numpy as np
@@ -132,6 +132,9 @@ def refund_probes(context: ApplyContext, ended: ExecutionBatch) -> None:
     """
     if not ((circuits := context.limits.circuits).open and ended):
         return
+    # A failed try has counted as the probe's failure.
+    if not (ended := ended.where(ended.causes & rows.FAILING_STEP == 0)):
+        return
     columns = context.catalog.columns(ended["profile"])
     for slot, own in [*circuits.governing(columns.__getitem__)]:
         probes = own[ended["leased_ms"][own] > (circuit := circuits.open[slot]).opened_ms]
@@ -188,10 +191,11 @@ def least_slot_ms(context: ApplyContext, failed: ExecutionBatch) -> Ints | int:
     return found
 
 
-def note_successes(context: ApplyContext, succeeded: ExecutionBatch) -> None:
+def note_successes(context: ApplyContext, succeeded: ExecutionBatch, slots: Container[int]) -> None:
+    """Counts successes in those of their circuits that have these slots."""
     circuits, columns = context.limits.circuits, context.catalog.columns(succeeded["profile"])
     started_ms, ended = streaks.starts_ms(succeeded), []
-    for slot, own in (found := [*circuits.covering(columns.__getitem__, circuits.by_slot)]):
+    for slot, own in (found := [*circuits.covering(columns.__getitem__, slots)]):
         if streaks.add_successes(context.circuit_settings, circuits.by_slot[slot], started_ms[own], context.now_ms):
             circuits.put(slot, circuits.by_slot[slot])
         else:

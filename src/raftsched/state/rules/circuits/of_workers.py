@@ -28,7 +28,7 @@ from raftsched.state.rules.circuits import streaks
 from raftsched.state.rules.executions import lease_blocks
 from raftsched.state.scheduler.selection import Taker
 from raftsched.state.scheduler.shares.ledgers import hashed
-from raftsched.store import arrays
+from raftsched.store import arrays, rows
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.queues.circuit_rows import Circuit, HandlerPool
@@ -152,6 +152,8 @@ def _may_probe(context: ApplyContext, handlers: HandlerSet, is_proven: bool, fou
     columns, circuits = context.catalog.columns(found["profile"]), context.limits.circuits
     has_attempts = found["failures"] + 1 < [one.message.max_attempts for one in columns.settings()]
     is_fit: Mask = (found["failures"] == 0) | (has_attempts & (not is_proven))
+    # The cluster does not know how many tries a step has left.
+    is_fit &= found.causes & rows.FAILING_STEP == 0
     is_fit &= (found.payload_bytes <= SMALL_PAYLOAD_MAX_BYTES) | handlers.takes_large
     for slot, own in circuits.governing(columns.__getitem__):
         is_fit[own] &= content_at(circuits.open[slot], context.now_ms - _UNCLAIMED_MS) >= EXECUTION

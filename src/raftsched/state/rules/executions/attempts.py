@@ -30,13 +30,14 @@ def record(
     ended_ms: int,
     error: str = "",
     error_class: str = "",
+    counted_as: int = 0,
 ) -> None:
     """Records the outcome of the current attempt of a leased or running execution.
 
     `execution_row` is the row from before the outcome is applied. `outcome` is a value of raftsched.v1.AttemptOutcome.
-    An earlier record under the same fencing token is overwritten.
+    An earlier record under the same fencing token is overwritten. `counted_as` replaces `outcome` in the metrics.
     """
-    event_counters.attempt_ended(context, execution_row, outcome, started_ms, ended_ms)
+    event_counters.attempt_ended(context, execution_row, counted_as or outcome, started_ms, ended_ms)
     session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
     attempt = attempt_rows.AttemptRow(
         number=rows.number_at(execution_row, rows.EXECUTION_ATTEMPT),

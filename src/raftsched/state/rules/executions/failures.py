@@ -4,7 +4,7 @@ These functions handle one execution at a time. batch_failures.py applies the fa
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from raftsched.model import suspicion
 from raftsched.model.limits import ERROR_MAX_BYTES, MAX_LOST_LEASES, MAX_LOST_LEASES_IN_ALL
@@ -35,14 +35,13 @@ from raftsched.state.rules.executions.transitions import DEAD_LETTER, FAIL, LOSE
 from raftsched.state.rules.metrics import stored_counts
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import keys, rows
-from raftsched.store.executions import shared_attempts
+from raftsched.store.executions import families, shared_attempts
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs import movable_payloads, payloads
 from raftsched.v1 import execution_pb2
 
 _STATUS = rows.EXECUTION_STATUS
 _AFTER_FAILURE = {int(ExecutionState.FAILED), int(ExecutionState.DEAD_LETTER), int(ExecutionState.PENDING)}
-_SNOOZED = int(ExecutionState.SNOOZED)
 _LOST_TOO_OFTEN = "its workers stopped, or were cut off, while they held it"
 _KILLS_WORKERS = (
     "its workers died or froze, the last one while it ran nothing else. The handler may use up the memory, end or"
@@ -68,9 +67,9 @@ class Failure:
 
 def failed_already(execution_row: bytes) -> bool:
     """Whether the attempt under the row's fencing token has already been recorded as failed or snoozed."""
-    execution = rows.ExecutionRow.unpack(execution_row)
-    if execution.status == _SNOOZED:
+    if families.may_be_suspended(execution_row):
         return True
+    execution = rows.ExecutionRow.unpack(execution_row)
     return execution.status in _AFTER_FAILURE and 0 < execution.attempt <= execution.failures
 
 
@@ -153,6 +152,34 @@ def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, fa
         # Only the owner of the job's shard would fire it. If that node has died, later jobs would overtake it.
         retries.leave_backoff(context, execution_key, context.executions.get(execution_key) or execution_row)
         retries.make_retries_ready(context, [keys.unpack_id(execution_key)])
+
+
+def pause(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
+    """Like `snooze`, for the pause after a step's failed try, whose error is in the row. The execution becomes FAILED.
+
+    The try was counted when it failed (children/tries.py), so for the metrics the run ends as any other that waits.
+    """
+    failure = replace(failure, error=_error_of(execution_row))
+    if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
+        end_as_cancelled(context, execution_key, execution_row, failure)
+        return
+    attempts.record(
+        context,
+        execution_key,
+        execution_row,
+        execution_pb2.ATTEMPT_OUTCOME_FAILED,
+        started_ms=failure.started_ms,
+        ended_ms=failure.ended_ms,
+        error=failure.error,
+        error_class=failure.classes[0],
+        counted_as=execution_pb2.ATTEMPT_OUTCOME_SNOOZED,
+    )
+    execution_row = rows.changed_execution(execution_row, started_ms=failure.started_ms, ended_ms=failure.ended_ms)
+    status, retry_ms = FAIL[execution_row[_STATUS]], context.now_ms + failure.retry_after_ms
+    schedule_retry(context, execution_key, execution_row, status, retry_ms, 0, failure.error)
+    standings.on_unsuccessful(
+        context, ExecutionBatch.of_rows([execution_key], context.executions.get_all([execution_key]))
+    )
 
 
 def lose(
