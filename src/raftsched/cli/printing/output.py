@@ -17,6 +17,7 @@ from rich.console import Console
 from rich.text import Text
 
 from raftsched.cli.printing.tables import table_lines
+from raftsched.client.messages.trailers import without_trailer
 from raftsched.common.escapes import escape_controls, escape_json_controls
 from raftsched.model.durations import format_duration
 
@@ -144,7 +145,7 @@ def _plain_text(value: Any) -> str:
     if isinstance(value, list | tuple):
         return ", ".join(str(item) for item in value)
     if isinstance(value, bytes):
-        text = _text_or_none(value)
+        text = _text_or_none(without_trailer(value))
         return f"{len(value)} bytes that are not text" if text is None else text
     return str(value)
 

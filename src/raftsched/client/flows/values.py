@@ -1,10 +1,12 @@
-"""Stores a step's result as JSON, also if no annotation gives its type.
+"""Stores a step's result as JSON, also if no annotation gives its exact type.
 
 Such a value is split into plain JSON and a *shape*, which names the classes that JSON cannot express:
 
     {"$python": ["decimal:Decimal", null], "value": "1.50"}
 
-A value of JSON's own types has no shape, and is stored as it is.
+A value of JSON's own types has no shape, and is stored as it is. If the step has an annotation that is too wide for
+the value, such as `dict`, the object also has the key "exact". Older workers then decode "value" by the annotation, so
+"exact" has the shape's JSON if that is another, and is null otherwise.
 """
 
 import itertools
@@ -17,8 +19,8 @@ from typing import Any
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.flows.classes import loaded_class, name_of
-from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.results import encode_result, to_compact_json
+from raftsched.client.messages.trailers import trailer_data, trailer_of
 from raftsched.client.tasks.body import result_codec, return_annotation
 from raftsched.client.tasks.task import Sent, handle_from, handle_parts
 
@@ -51,11 +53,15 @@ class Shapes:
         if kind is dict:
             items, shapes = self._split_all(map(list, value.items()))
             return items, ["pairs", shapes]
+        if isinstance(value, dict) and (found := self.split(dict(value)))[1] is not None:
+            # A subclass, such as defaultdict, would be read with plain JSON in it. An equal dict is the better copy.
+            return found
         if kind is Sent:
             job_id, *details = handle_parts(value)
             return job_id, ["handle", details]
         self._classes[name_of(kind)] = kind
-        return json.loads(result_codec(kind, self._subject).encode_result(value) or b"null"), [name_of(kind), None]
+        encoded = result_codec(kind, self._subject).encode_result(value) or b"null"
+        return json.loads(encoded), [name_of(kind), json.loads(trailer_data(encoded) or b"null")]
 
     def join(self, plain: Any, shape: Shape) -> Any:
         if shape is None:
@@ -72,7 +78,8 @@ class Shapes:
         if (kind := self._classes.get(name) or loaded_class(name)) is None:
             raise InvalidField(f"its class {name} is not loaded: import it outside the step", field="result")
         self._classes[name] = kind
-        return result_codec(kind, self._subject).decode_result(json.dumps(plain).encode())
+        trailer = b"" if details is None else trailer_of(json.dumps(details).encode())
+        return result_codec(kind, self._subject).decode_result(json.dumps(plain).encode() + trailer)
 
     def _split_all(self, values: Iterable[Any]) -> tuple[list[Any], list[Shape]]:
         """A shape that all the values share is listed only once."""
@@ -96,14 +103,20 @@ class StepCodec:
 
     def encode(self, value: object) -> bytes:
         """Raises PlainFailure for a value that cannot be stored."""
-        return (b"" if self._is_typed else self._with_shape(value)) or self._by_annotation(value)
+        encoded = self._codec.encode_exact_result(value, self._max_bytes) if self._is_typed else None
+        if encoded is None and (shaped := self._with_shape(value)):
+            return shaped
+        encoded = encoded or self._codec.encode_result(value, self._max_bytes) or b"null"
+        return self._packed(json.loads(encoded), None) if encoded.startswith(_WITH_SHAPE) else encoded
 
     def decode(self, stored: bytes) -> Any:
         """Raises InvalidField."""
         if stored.startswith(_WITH_SHAPE):
             found = json.loads(stored)
-            if not self._is_typed:
-                return self._shapes.join(found["value"], found[_SHAPE_KEY])
+            if not self._is_typed or "exact" in found:
+                value = self._shapes.join(found.get("exact") or found["value"], found[_SHAPE_KEY])
+                if not self._is_typed or self._codec.allows_result(value):
+                    return value
             stored = json.dumps(found["value"]).encode()
         try:
             return self._codec.decode_result(stored)
@@ -113,19 +126,24 @@ class StepCodec:
                 return None
             raise
 
-    def _by_annotation(self, value: object) -> bytes:
-        encoded = self._codec.encode_result(value, self._max_bytes) or b"null"
-        return self._packed(json.loads(encoded), None) if encoded.startswith(_WITH_SHAPE) else encoded
-
     def _with_shape(self, value: object) -> bytes:
-        """Returns empty bytes if the value needs no shape, or if no shape can describe it."""
+        """Returns empty bytes if the value needs no shape, no shape can describe it, or the annotation converts it."""
         shape = None
-        with suppress(InvalidField, PlainFailure):
-            plain, shape = self._shapes.split(value)
-        return b"" if shape is None else self._packed(plain, shape)
+        with suppress(InvalidField):
+            if not self._is_typed or self._codec.allows_result(value):
+                plain, shape = self._shapes.split(value)
+        if shape is None:
+            return b""
+        if not self._is_typed:
+            return self._packed(plain, shape)
+        if not self._codec.allows_result(self._shapes.join(plain, shape)):
+            # A class does not know its type arguments, such as that of `deque[date]`, but the annotation does.
+            return b""
+        usual = self._codec.plain_json(value) if '"pairs"' in json.dumps(shape) else None
+        return self._packed(plain, shape, exact=None) if usual is None else self._packed(usual, shape, exact=plain)
 
-    def _packed(self, plain: object, shape: Shape) -> bytes:
-        packed = {_SHAPE_KEY: shape, "value": plain}
+    def _packed(self, plain: object, shape: Shape, **more: object) -> bytes:
+        packed = {_SHAPE_KEY: shape, "value": plain, **more}
         return encode_result(packed, f"{self._name} returned", to_compact_json, max_bytes=self._max_bytes)
 
 

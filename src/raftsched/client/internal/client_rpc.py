@@ -5,6 +5,8 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 
 from raftsched.client.calls.coalescing import Sent
 from raftsched.client.calls.part import Change, ClientPart, Listing, Page
+from raftsched.client.errors import SignalConflict
+from raftsched.client.messages.trailers import without_trailer
 from raftsched.client.transport.failover import NodePool
 from raftsched.client.transport.stubs import Method, Request, Response
 from raftsched.v1 import job_pb2
@@ -66,7 +68,14 @@ class ClientRpc(Generic[Part_co]):
     async def signal(self, request: "child_pb2.SignalJobRequest") -> bool:
         """Sends a signal, and returns False if the receiver had it already."""
         request.request_id = self.request_id(None)
-        response = await self.mutate(lambda stubs: stubs.children.SignalJob, request)
+        try:
+            response = await self.mutate(lambda stubs: stubs.children.SignalJob, request)
+        except SignalConflict:
+            if (bare := without_trailer(request.value)) == request.value:
+                raise
+            # The SDK of the previous release may have sent the same value, and writes no trailers.
+            request.value = bare
+            return await self.signal(request)
         return not response.existed
 
     async def change_key(self, method: Method[Sent, Response], request: Sent) -> Response:

@@ -19,7 +19,7 @@ from pydantic import (
     TypeAdapter,
     ValidationError,
 )
-from pydantic_core import PydanticSerializationError, SchemaError, core_schema
+from pydantic_core import PydanticSerializationError, SchemaError, core_schema, from_json, to_json
 
 from raftsched.client.errors import FieldViolation, InvalidField
 from raftsched.client.messages.failure_reports import PlainFailure
@@ -35,9 +35,9 @@ from raftsched.client.messages.results import (
     reject_unevaluated,
 )
 from raftsched.client.messages.task_payloads import RepeatRules, TaskPayload
-from raftsched.client.tasks.differences import differences
+from raftsched.client.tasks.differences import ValueChanged, differences
 from raftsched.client.tasks.fork_guard import delays_forks
-from raftsched.client.tasks.json_type import JsonType, ValueChanged
+from raftsched.client.tasks.json_type import JsonType
 from raftsched.client.tasks.layout import Layout
 
 _MAX_SHOWN = 5
@@ -67,6 +67,9 @@ class Codec:
             parameter.name: (_type_of(parameter, hints.get(parameter.name, Any)), _is_required(parameter))
             for parameter in self._signature.parameters.values()
         }
+        # None if some parameter cannot be given both by position and by name.
+        is_plain = all(one.kind is one.POSITIONAL_OR_KEYWORD for one in self._signature.parameters.values())
+        self._plain_names = fields.keys() if is_plain else None
         # Whether a parameter's type contains a class with fields. Pydantic silently drops the unknown keys of such a
         # class.
         self._has_fields = False
@@ -90,11 +93,7 @@ class Codec:
         Raises InvalidField for arguments that fail strict validation, or would not decode to equal values.
         """
         try:
-            given = self._signature.bind(*args, **kwargs).arguments
-        except TypeError as error:
-            raise InvalidField(f"{self._name}{self._signature}: {error}", field="arguments") from None
-        try:
-            encoded, set_paths = self._arguments.encode_arguments(given)
+            encoded, set_paths = self._arguments.encode_arguments(self._bind(args, kwargs))
         except ValidationError as error:
             violations = _violations(error)
             raise InvalidField(_describe(violations), field=violations[0].field, violations=violations) from None
@@ -147,7 +146,27 @@ class Codec:
         """Returns the result as JSON, or None for no result. Raises a permanent PlainFailure, such as WrongResult."""
         if result is None and self._may_return_none:
             return None
-        encoded = self._result.encode_unchanged(result) or self._encode_coerced(result)
+        return self._as_result(self._result.encode_unchanged(result) or self._encode_coerced(result), max_bytes)
+
+    @delays_forks
+    def encode_exact_result(self, result: object, max_bytes: int) -> bytes | None:
+        """Works like `encode_result`, but returns None for a result that would arrive with any change."""
+        encoded = self._result.encode_unchanged(result, keeps_type=True)
+        return self._as_result(encoded, max_bytes) if encoded else None
+
+    @delays_forks
+    def allows_result(self, result: object) -> bool:
+        return self._result.allows(result)
+
+    @delays_forks
+    def plain_json(self, result: object) -> Any:
+        """Returns the value as JSON's own types, in which all keys are strings; None if it has no such form."""
+        try:
+            return from_json(to_json(result, bytes_mode="base64", inf_nan_mode="strings", round_trip=True))
+        except PydanticSerializationError:
+            return None
+
+    def _as_result(self, encoded: bytes, max_bytes: int) -> bytes:
         is_bytes = self._result.is_base64(encoded)
         return encode_result(
             JsonBytesResult(encoded) if is_bytes else JsonResult(encoded), f"{self._name} returned", max_bytes=max_bytes
@@ -184,6 +203,17 @@ class Codec:
                 raise
             problem = f"{self._name} got a value that does not fit its kind: {_describe(_violations(cause, 'value'))}"
             raise InvalidField(problem, field="kind") from None
+
+    def _bind(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+        """Returns the arguments by name. The usual call, which gives each one, needs no slow `Signature.bind`."""
+        if (names := self._plain_names) is not None and len(args) + len(kwargs) == len(names):
+            given = dict(zip(names, args, strict=False), **kwargs)
+            if given.keys() == names:
+                return given
+        try:
+            return self._signature.bind(*args, **kwargs).arguments
+        except TypeError as error:
+            raise InvalidField(f"{self._name}{self._signature}: {error}", field="arguments") from None
 
     def _takes_as_json(self, result: bytes) -> bool:
         """Whether a raw result is JSON that its handler has serialized itself, and that fits the annotation.

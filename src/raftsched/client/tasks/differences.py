@@ -24,6 +24,14 @@ _SEQUENCES = (list, tuple, deque)
 _UNSET = object()
 
 
+class ValueChanged(Exception):
+    """A value would not arrive as it was sent. `path` leads to the part that would change."""
+
+    def __init__(self, message: str, path: Path = ()) -> None:
+        super().__init__(message)
+        self.path = path
+
+
 class Kind(Enum):
     """How a part of a value differs from its copy."""
 

@@ -1,11 +1,12 @@
 """Encodes values of one type as JSON, so that each either decodes to an equal value or is refused.
 
 The check does not depend on the type. It decodes the JSON as the receiver will, and compares the copy with the value.
-Three differences are accepted with a warning, because they follow from the annotation:
+Two differences are accepted with a warning, because they follow from the annotation:
 
 * Where the annotation allows any value, a value arrives as plain JSON: a date as a string, and a tuple as a list.
 * Where the annotation allows any sequence, a tuple or a deque arrives as a list.
-* An instance of a subclass arrives as an instance of the annotated class.
+
+Time zones and unset fields travel beside the JSON; see `traits.py`.
 """
 
 import logging
@@ -20,16 +21,19 @@ from pydantic import BaseModel, TypeAdapter, ValidationError
 from pydantic_core import PydanticSerializationError, from_json, to_json, to_jsonable_python
 
 from raftsched.client.messages.task_payloads import EVERY_ITEM, Path, with_sorted_sets
+from raftsched.client.messages.trailers import without_trailer
 from raftsched.client.tasks.differences import (
     PLAIN_TYPES,
     Difference,
     Kind,
+    ValueChanged,
     compares_every_field,
     differences,
     parts,
     set_paths,
 )
 from raftsched.client.tasks.layout import Layout
+from raftsched.client.tasks.traits import trailer_for, with_traits
 
 logger = logging.getLogger(__name__)
 
@@ -37,14 +41,8 @@ logger = logging.getLogger(__name__)
 _MASK = b'"**********"'
 # The schema nodes of types that can contain a set. A custom validator may return one.
 _SET_KINDS = ("set", "frozenset", "any", "generator", "function-after", "function-wrap", "function-plain")
-
-
-class ValueChanged(Exception):
-    """A value would not arrive as it was sent. `path` leads to the part that would change."""
-
-    def __init__(self, message: str, path: Path = ()) -> None:
-        super().__init__(message)
-        self.path = path
+# The same for a datetime.
+_TIME_KINDS = ("datetime", "function-after", "function-wrap", "function-plain")
 
 
 class JsonType:
@@ -61,6 +59,10 @@ class JsonType:
         self.read: Callable[[bytes], Any] = adapter.validator.validate_json
         if BaseModel in layout.classes:
             self.read = partial(_without_bare_models, self.read)
+        self._read_bare = self.read
+        self._may_have_traits = layout.has_optional_fields or not layout.kinds.isdisjoint(_TIME_KINDS)
+        if self._may_have_traits:
+            self.read = partial(_read_with_traits, self.read)
         self._write = adapter.serializer.to_json
         self.has_bytes = "bytes" in layout.kinds
         self._may_have_sets = not layout.kinds.isdisjoint(_SET_KINDS)
@@ -74,33 +76,47 @@ class JsonType:
         """Validates arguments strictly. Returns their JSON, in which sets are sorted, and the paths of those sets."""
         if PLAIN_TYPES.issuperset(map(type, given.values())):
             encoded = self._dump(self.validate(given, strict=True))
-            if self.read(encoded) == given:
+            if self._read_bare(encoded) == given:
                 return encoded, ()
         given = {name: list(value) if isinstance(value, Iterator) else value for name, value in given.items()}
-        encoded, checked = self._encode(given, strict=True)
+        encoded, trailer, checked = self._encode(given, strict=True)
         if not self._may_have_sets or b"[" not in encoded:
-            return encoded, ()
+            return encoded + trailer, ()
         tree = from_json(encoded)
         if not (paths := tuple(dict.fromkeys(set_paths(checked, tree)))):
-            return encoded, ()
+            return encoded + trailer, ()
         ordered = to_json(with_sorted_sets(tree, set(paths)))
         # A custom serializer may give a meaning to the order of its array, and then that order must stay.
-        return (ordered, paths) if self._arrives(checked, ordered) else (encoded, ())
+        return (ordered + trailer, paths) if self._arrives(checked, ordered) else (encoded + trailer, ())
 
-    def encode_unchanged(self, value: object) -> bytes:
-        """Returns the JSON of a value that needs no coercion and arrives exactly. Otherwise returns empty bytes."""
+    def encode_unchanged(self, value: object, *, keeps_type: bool = False) -> bytes:
+        """Returns the JSON of a value that needs no coercion and arrives exactly. Otherwise returns empty bytes.
+
+        With `keeps_type`, an equal value of another type is not enough, such as a dict for a Counter.
+        """
         if type(value) not in PLAIN_TYPES and isinstance(value, Iterator):
             return b""
         try:
             encoded = self._dump(value)
-            arrived = self.read(encoded)
+            arrived = self._read_bare(encoded)
+            trailer = trailer_for(value, arrived) if self._may_have_traits else b""
         except Exception:  # noqa: BLE001 - the type's own code has got a value that nothing has validated
             return b""
-        return b"" if self._differences(value, arrived) else encoded
+        if (keeps_type and type(arrived) is not type(value)) or self._differences(value, arrived):
+            return b""
+        return encoded + trailer
+
+    def allows(self, value: object) -> bool:
+        """Whether the value is of this type as it is, so that validation neither refuses nor changes it."""
+        try:
+            return not (isinstance(value, Iterator) or self._differences(value, self.validate(value, strict=True)))
+        except ValidationError:
+            return False
 
     def encode_coerced(self, value: object) -> bytes:
         """Coerces a value to the type, and returns its JSON."""
-        return self._encode(list(value) if isinstance(value, Iterator) else value, strict=False)[0]
+        encoded, trailer, _ = self._encode(list(value) if isinstance(value, Iterator) else value, strict=False)
+        return encoded + trailer
 
     def is_base64(self, encoded: bytes) -> bool:
         """Whether this JSON stands for bytes, and is their base64. A custom serializer may write another form."""
@@ -117,10 +133,19 @@ class JsonType:
         except (PydanticSerializationError, UnicodeError):
             # A validator has made a value that cannot be written. The schema alone then says which keys are known.
             kept = b"null"
-        return [] if kept == encoded else self._layout.unknown_fields(from_json(encoded), from_json(kept))
+        if kept == without_trailer(encoded):
+            return []
+        return self._layout.unknown_fields(from_json(encoded), from_json(kept))
 
-    def _encode(self, given: Any, *, strict: bool) -> tuple[bytes, Any]:
-        """Returns the JSON, and the validated value that it decodes to."""
+    def undeclared_fields(self, encoded: bytes) -> list[Path]:
+        """Returns the paths of the keys that no class declares. Unlike decoding, it runs no code of the application."""
+        try:
+            return self._layout.unknown_fields(from_json(encoded), None)
+        except ValueError:
+            return []
+
+    def _encode(self, given: Any, *, strict: bool) -> tuple[bytes, bytes, Any]:
+        """Returns the JSON, its trailer, and the validated value that it decodes to."""
         try:
             return self._encode_keys(given, strict=strict, by_alias=True)
         except (ValueChanged, ValidationError) as refusal:
@@ -130,7 +155,7 @@ class JsonType:
             except (ValueChanged, ValidationError):
                 raise refusal from None
 
-    def _encode_keys(self, given: Any, *, strict: bool, by_alias: bool) -> tuple[bytes, Any]:
+    def _encode_keys(self, given: Any, *, strict: bool, by_alias: bool) -> tuple[bytes, bytes, Any]:
         try:
             checked = self.validate(given, strict=True)
         except ValidationError:
@@ -143,20 +168,20 @@ class JsonType:
             checked = given
         # Validators may change a value on purpose, so only a loss of information is refused here: Pydantic itself drops
         # the unknown keys of a TypedDict, and rounds a number that is given for a float.
-        if (loss := next(filter(_is_loss, self._differences(given, checked)), None)) is not None:
-            raise ValueChanged(_describe(loss), loss.path)
+        for difference in self._differences(given, checked):
+            if _is_loss(difference):
+                raise ValueChanged(_describe(difference), difference.path)
         # Pydantic does not validate the fields of a value that is already an instance of a model. Decoding does.
-        found = self._differences(checked, self.read(encoded))
+        found = self._differences(checked, arrived := self._read_bare(encoded))
         for difference in found:
             if not self._is_accepted(difference):
                 if _MASK in encoded and any(map(_is_secret, parts(difference.sent))):
                     raise ValueChanged("a secret would arrive as asterisks; let the task look it up")
                 raise ValueChanged(_describe(difference), difference.path)
-        # `SerializeAsAny` writes the fields of a subclass too, and a worker refuses arguments with unknown fields.
-        if found and strict and (unknown := self.unknown_fields(encoded, self.read(encoded))):
-            raise ValueChanged(f"the annotated class has no field {unknown[0][-1]!r}", unknown[0])
-        self._warn_once(found)
-        return encoded, checked
+        if found and self._may_warn:
+            self._may_warn = False
+            logger.warning("%s changes: %s; annotate it with its exact type", self._subject, _change(found[0]))
+        return encoded, trailer_for(checked, arrived) if self._may_have_traits else b"", checked
 
     def _dump(self, value: object, *, by_alias: bool = True) -> bytes:
         return self._write(value, by_alias=by_alias, round_trip=True, warnings=False)
@@ -177,8 +202,6 @@ class JsonType:
             return False
 
     def _is_accepted(self, difference: Difference) -> bool:
-        if difference.kind is Kind.BASE_CLASS:
-            return True
         kind, path, sent, arrived = difference
         if isinstance(sent, tuple | deque) and isinstance(arrived, list) and self._layout.allows_any_sequence(path):
             return all(map(self._is_accepted, self._differences(list(sent), arrived, path)))
@@ -186,10 +209,14 @@ class JsonType:
         is_converted = kind in (Kind.TYPE, Kind.ITEMS)
         return is_converted and self._layout.is_untyped(path) and _is_plain_json(difference)
 
-    def _warn_once(self, found: list[Difference]) -> None:
-        if found and self._may_warn:
-            self._may_warn = False
-            logger.warning("%s changes: %s; annotate it with its exact type", self._subject, _change(found[0]))
+
+def _read_with_traits(read: Callable[[bytes], Any], encoded: bytes) -> Any:
+    value = read(encoded)
+    try:
+        return with_traits(value, encoded)
+    except ValueError as why:
+        found: Any = {"type": "value_error", "loc": (), "ctx": {"error": why}}
+        raise ValidationError.from_exception_data("traits", [found]) from None
 
 
 def _without_bare_models(read: Callable[[bytes], Any], encoded: bytes) -> Any:
@@ -209,6 +236,8 @@ def _without_bare_models(read: Callable[[bytes], Any], encoded: bytes) -> Any:
 def _is_loss(difference: Difference) -> bool:
     """Whether validation has lost information, and not merely converted a value."""
     sent, arrived = difference.sent, difference.arrived
+    if difference.kind is Kind.BASE_CLASS:
+        return True
     if difference.kind is Kind.KEYS:
         return len(arrived) < len(sent) and arrived.keys() <= sent.keys()
     # The float 0.1 is not equal to Decimal("0.1"), but it has all its digits.
@@ -263,6 +292,8 @@ def _describe(difference: Difference) -> str:
         advice = "an iterator can be read only once, so send a list"
     elif difference.kind is Kind.KEYS:
         advice = "declare every key, and use keys that differ as strings"
+    elif difference.kind is Kind.BASE_CLASS:
+        advice = "name the subclass in the annotation, as in `Base | Subclass`, or convert the value"
     elif difference.kind in (Kind.TYPE, Kind.ITEMS):
         advice = "annotate it with one exact type, or give each member of its union a Literal field"
     else:

@@ -28,6 +28,10 @@ class Layout:
         self.kinds = frozenset(node["type"] for node in nodes)
         self.classes = {node["cls"] for node in nodes if node["type"] in ("model", "dataclass")}
         self.has_fields = not self.kinds.isdisjoint(_OBJECT_KINDS)
+        # Whether the type contains a model with a field that may be unset.
+        self.has_optional_fields = any(
+            not field.is_required() for kind in self.classes for field in getattr(kind, "model_fields", {}).values()
+        )
         # Whether the type as a whole has a default, as `Annotated[int, Field(default=5)]` does.
         self.has_default = (schema["schema"] if schema["type"] == "definitions" else schema)["type"] == "default"
 

@@ -10,6 +10,7 @@ from typing import Any
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages.results import JsonResult
+from raftsched.client.messages.trailers import trailer_data, trailer_of, without_trailer
 from raftsched.client.tasks.codec import Codec
 
 _BEFORE, _AFTER = b'{"value":', b"}"
@@ -24,7 +25,12 @@ def encode_typed(value: object) -> JsonResult:
         raise InvalidField(f"{error.message}. {advice}", field="value") from None
     except RecursionError:
         raise InvalidField("contains itself, or is nested too deeply", field="value") from None
-    return JsonResult(encoded[len(_BEFORE) : -len(_AFTER)])
+    traits = trailer_data(encoded)
+    return JsonResult(_value_in(without_trailer(encoded)) + (traits and trailer_of(_value_in(traits))))
+
+
+def _value_in(arguments: bytes) -> bytes:
+    return arguments[len(_BEFORE) : -len(_AFTER)]
 
 
 def _annotation_of(value: Any) -> Any:

@@ -91,10 +91,8 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
 
         * A value without an annotation, under `Any` or in a bare `dict` arrives as plain JSON. `bytes`, NaN and
           infinity are refused there.
-        * A `Sequence` arrives as a list, and an instance of a subclass as one of the annotated class.
-        * A `datetime` keeps its UTC offset, but not its time zone.
-        * A Pydantic model is validated again, and all its fields count as set. For a partial update, send its
-          `model_dump(exclude_unset=True)`.
+        * A `Sequence` arrives as a list.
+        * A Pydantic model is validated again.
         """
         return send_calls(self._origin, [self.prepare(*args, **kwargs)], self._request_id, self._sender)[0]
 

@@ -16,6 +16,7 @@ from raftsched.client.errors import IdempotencyConflict, JobNotFound, Permission
 from raftsched.client.messages import convert
 from raftsched.client.messages.default_retry import DefaultRetry
 from raftsched.client.messages.task_payloads import RetrySource
+from raftsched.client.messages.trailers import without_trailer
 from raftsched.client.types.policies import RetryPolicy
 from raftsched.v1 import job_pb2
 
@@ -38,6 +39,16 @@ async def repeat_with_other_defaults(
 
     `sources` has an item for each job of the request. `read` returns the stored job for a position among them.
     """
+    bare = copy.deepcopy(request)
+    for job in jobs_of(bare):
+        if job.payload:
+            job.payload = without_trailer(job.payload)
+    if bare != request:
+        # The SDK of the previous release writes no trailers.
+        with suppress(IdempotencyConflict):
+            return await send(bare)
+        with suppress(IdempotencyConflict):
+            return await repeat_with_other_defaults(conflict, send, bare, jobs_of=jobs_of, sources=sources, read=read)
     spelled_out = copy.deepcopy(request)
     for job in jobs_of(spelled_out):
         _spell_out(job)

@@ -135,6 +135,7 @@ def numbered(number: int) -> Ticket:
         (Page[int], Page[int](items=[1])),
         (RootModel[set[str]], RootModel[set[str]]({"b", "a"})),
         (Point, Point(1, Cat("Tom"))),
+        (list[Cat | Kitten], [Cat("Tom"), Kitten("Tom", 3)]),
         (Sequence[int], [1, 2]),
         (OrderedDict[str, int], OrderedDict(b=1, a=2)),
         (set[frozenset[str]], {frozenset("abc"), frozenset("de")}),
@@ -167,6 +168,9 @@ def test_values_arrive_that_are_not_equal_even_to_their_own_copy() -> None:
         (Hidden, Hidden(notes={"key": 1}, when=date(2026, 1, 1)), "value.when"),
         (Hidden, Hidden().again(), "value._attempt"),
         (Ticket, numbered(7), "value.number"),
+        (Cat, Kitten("Tom", 3), "value"),
+        (SerializeAsAny[Cat], Kitten("Tom", 3), "value"),
+        (list[Cat | None], [Cat("Tom"), Kitten("Tom", 3)], "value.1"),
         (list[Annotated[Decimal, PlainSerializer(float)]], [Decimal(1) / 3], "value.0"),
         (Annotated[int, AfterValidator(lambda cents: 100 * cents)], 1, "value"),
         (Any, b"abcd", "value"),
@@ -195,7 +199,6 @@ def test_a_value_that_would_change_is_refused(annotation: Any, value: Any, place
         (Any, (1, date(2026, 1, 1)), [1, "2026-01-01"]),
         (dict, {1: {"b", "a"}}, {"1": ["a", "b"]}),
         (set, {date(2026, 1, 1)}, {"2026-01-01"}),
-        (Cat, Kitten("Tom", 3), Cat("Tom")),
         (Sequence[Cat] | None, (Cat("Tom"),), [Cat("Tom")]),
         (dict[str, Sequence[Sequence[int]]], {"a": ((1,), ())}, {"a": [[1], []]}),
         (Sequence, (date(2026, 1, 1),), ["2026-01-01"]),
@@ -218,11 +221,6 @@ def test_a_tuple_for_a_sequence_is_a_valid_default_and_result() -> None:
     echo = echo_of(Mail)
     assert run(echo, echo.prepare(Mail()).spec.payload) == Mail([])
     assert echo_of(Sequence[int])._body.codec.encode_result((1, 2)) == b"[1,2]"
-
-
-def test_fields_that_a_worker_would_refuse_are_not_sent() -> None:
-    with pytest.raises(InvalidField, match="has no field 'weeks'"):
-        echo_of(SerializeAsAny[Cat]).prepare(Kitten("Tom", 3))
 
 
 def test_sets_are_sorted_and_dicts_keep_their_order() -> None:
