@@ -7,12 +7,14 @@ from pathlib import Path
 
 import pytest
 
+from raftsched.client import Client
 from raftsched.model import levels
 from tests.cluster.harness import Cluster
 from tests.conformance import builds
+from tests.conformance.flows.directed import World
 from tests.conformance.running import running
 from tests.conformance.worker_cluster import StartCluster, WorkerCluster
-from tests.waiting import until
+from tests.waiting import DEADLINE_S, until
 
 _command = functools.cache(builds.command)
 _interpreter = functools.cache(builds.interpreter)
@@ -65,6 +67,12 @@ def start_cluster(worker: list[str], tmp_path: Path) -> StartCluster:
 def node(one_node: Cluster) -> str:
     """The address of a cluster of one node."""
     return one_node.addresses[1]
+
+
+@pytest.fixture
+async def world(node: str) -> AsyncIterator[World]:
+    async with Client([node], timeout_s=DEADLINE_S) as client:
+        yield World(client, node)
 
 
 # With a wider scope, the idle node would use CPU time during all later tests of this process.

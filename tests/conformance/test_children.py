@@ -96,14 +96,15 @@ async def test_stages_spawn_once_and_see_the_same_outcomes_in_every_run(flows: F
     assert await flows.run(*stages) == ["6", *"abcdef", "0"]
 
     # The first stage's failure does not end the second wait.
-    first = [spawn("first", *notes("a"), FAIL), WAIT, do("failed"), do("results", catch=True)]
+    fail_fast = do("wait", fast=True, catch=True)
+    first = [spawn("first", *notes("a"), FAIL), do("wait", catch=True), do("failed"), do("results", catch=True)]
     second = [spawn("second", *notes("b")), do("wait", fast=True), RESULTS]
-    assert await flows.run(*first, *second) == ["2", "1 declined", "a", "child failed", "1", "b"]
-    assert await flows.run(spawn("first", FAIL), do("wait", fast=True), *second) == ["1", "1", "b"]
+    assert await flows.run(*first, *second) == ["2", "child failed", "1 declined", "a", "child failed", "1", "b"]
+    assert await flows.run(spawn("first", FAIL), fail_fast, *second) == ["1", "child failed", "1", "b"]
 
     # A wait does not cover the spawns that follow it, even in a later run.
-    fast = [WAIT, spawn("fast", NEVER, FAIL), do("wait", fast=True), do("failed"), do("cancel")]
-    assert await flows.run(*fast) == ["2", "1 declined"]
+    fast = [WAIT, spawn("fast", NEVER, FAIL), fail_fast, do("failed"), do("cancel")]
+    assert await flows.run(*fast) == ["2", "child failed", "1 declined"]
     assert await flows.effects() == ["large", "large", "large", "empty", *["first", "second"] * 2, "fast"]
 
 

@@ -1,16 +1,15 @@
-"""The rules J13 to J15 of docs/journal-protocol.md against a real node. programs/flows.py describes the scripts."""
+"""Sleeps and the tries of steps, against a real node. programs/flows.py describes the scripts."""
 
 import asyncio
-from collections.abc import AsyncIterator
 from datetime import timedelta
 
 import pytest
 
-from raftsched.client import Client, JournalEntry
-from tests.conformance.flows.directed import Flow, World
-from tests.conformance.flows.scripts import ask, block, drain, retried, sleep, step, wait
+from raftsched.client import JournalEntry, LimitScope, RetryPolicy
+from tests.conformance.flows.directed import Flow, World, held
+from tests.conformance.flows.scripts import Action, ask, block, drain, inside, retried, sleep, step, wait
 from tests.conformance.rules import rule
-from tests.waiting import DEADLINE_S, eventually
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.cluster
 
@@ -18,14 +17,12 @@ HOUR_MS = 3_600_000
 SLEEP = "raftsched.sleep"
 
 
-@pytest.fixture
-async def world(node: str) -> AsyncIterator[World]:
-    async with Client([node], timeout_s=DEADLINE_S) as client:
-        yield World(client, node)
-
-
 async def waits_of(flow: Flow) -> list[JournalEntry]:
     return [entry async for entry in flow.client.journal((await flow.execution()).id) if entry.signals]
+
+
+async def outcomes_of(flow: Flow) -> list[str]:
+    return sorted(one.removesuffix(" handled") for one in await flow.journal())
 
 
 def lengths_ms(waits: list[JournalEntry]) -> list[int]:
@@ -36,7 +33,7 @@ def lengths_ms(waits: list[JournalEntry]) -> list[int]:
 async def test_a_flow_sleeps_once_for_each_call(world: World, interpreter: list[str]) -> None:
     async with world.worker(interpreter):
         script = step("a"), sleep(200), sleep(-5), sleep(-HOUR_MS, until=True), ask("oops"), step("b")
-        flow = await world.start("strict", *script, oops=["snooze", "broken"])
+        flow = await world.start(*script, oops=["snooze", "broken"])
         assert "broken" in (await flow.dead_letter()).error
         await flow.replay()
         assert (await flow.notes(), flow.asked) == (["a", "oops", "b"], ["a", "oops", "oops", "oops", "b"])
@@ -45,60 +42,100 @@ async def test_a_flow_sleeps_once_for_each_call(world: World, interpreter: list[
         assert [(one.signals, one.repeat) for one in waits] == [((SLEEP,), repeat) for repeat in range(3)]
         assert lengths_ms(waits) == [200, 0, 0]
 
-        flow = await world.start("plain", block("try", sleep(HOUR_MS, until=True), any=True, otherwise=[step("no")]))
+        flow = await world.start(block("try", sleep(HOUR_MS, until=True), any=True, otherwise=[step("no")]))
         assert (await flow.waits_for(SLEEP)).state == "SNOOZED"
         assert (*lengths_ms(await waits_of(flow)), flow.asked) == (pytest.approx(HOUR_MS, abs=60_000), [])
 
-        for action in (sleep(400 * 24 * HOUR_MS), step("outer") | {"body": [sleep(1)]}):
-            flow = await world.start("strict", action)
+        for action in (sleep(400 * 24 * HOUR_MS), inside("outer", sleep(1))):
+            flow = await world.start(action)
             assert ((await flow.dead_letter()).attempt, await waits_of(flow)) == (1, [])
+
+
+@rule("J13")
+async def test_a_sleep_takes_no_other_sleeps_entry(world: World, interpreter: list[str]) -> None:
+    async def matches(before: list[Action], after: list[Action]) -> bool:
+        flow = await world.start(*before, ask("oops"), oops=["broken"])
+        await flow.dead_letter()
+        flow.script = [*after, step("last"), ask("oops")]
+        flow.answers["oops"].append("broken")
+        await flow.replay()
+        letter = await flow.dead_letter()
+        assert (letter.error_class == "raftsched.JournalMismatch") == ("last" not in flow.asked), letter.error
+        return "last" in flow.asked
+
+    async with world.worker(interpreter):
+        for before, after, expected in (
+            ([sleep(5, name="trial")], [sleep(HOUR_MS, name="trial")], True),
+            ([sleep(5, name="trial")], [sleep(5, name="grace")], False),
+            ([sleep(5, name="trial", until=True)], [sleep(5, name="grace", until=True)], False),
+            ([sleep(5)], [sleep(5, name="trial")], False),
+            ([sleep(5, until=True)], [sleep(5)], False),
+            ([sleep(5)], [sleep(5, until=True)], False),
+            ([sleep(5)], [sleep(1), sleep(5)], False),
+            # These durations might be computed.
+            ([sleep(5)], [sleep(1), sleep(7)], True),
+            ([sleep(5), sleep(5)], [sleep(1), sleep(5)], True),
+            ([sleep(0)], [sleep(1), sleep(0)], True),
+        ):
+            assert await matches(before, after) == expected, (before, after)
 
 
 @rule("J14")
 async def test_the_handler_sees_a_steps_error_only_after_its_last_try(world: World, interpreter: list[str]) -> None:
     pay = block("try", retried("card", 4, ms=20), any=True, otherwise=[step("invoice")])
-    failed_try = ["card FAILED handled", "WAIT DONE"]
     async with world.worker(interpreter):
-        for handler in ("strict", "plain"):
-            flow = await world.start(handler, pay, card=["declined", "snooze", "down", "declined"])
-            assert (await flow.notes(), flow.asked) == (["card"], ["card"] * 5)
-            assert await flow.journal() == [*failed_try * 3, "card DONE"]
-            waits = await waits_of(flow)
-            assert [(one.signals, one.repeat) for one in waits] == [((f"{SLEEP}/card",), one) for one in range(3)]
-            assert lengths_ms(waits) == [20, pytest.approx(0, abs=1), 80]
-            assert not (await flow.execution()).journal.warning
+        flow = await world.start(pay, card=["declined", "snooze", "down", "declined"])
+        assert (await flow.notes(), flow.asked) == (["card"], ["card"] * 5)
+        assert await flow.journal() == [*["card FAILED handled", "WAIT DONE"] * 3, "card DONE"]
+        waits = await waits_of(flow)
+        assert [(one.signals, one.repeat) for one in waits] == [((f"{SLEEP}/card",), one) for one in range(3)]
+        assert lengths_ms(waits) == [20, pytest.approx(0, abs=1), 80]
 
-        flow = await world.start("strict", pay, wait("go"), card=["declined"] * 4)
+        flow = await world.start(pay, wait("go"), card=["declined"] * 4)
         await flow.wake("go")
         assert (await flow.notes(), flow.asked) == (["declined", "invoice", "go"], [*["card"] * 4, "invoice"])
 
-        flow = await world.start("strict", pay, card=["broken"])
+        flow = await world.start(pay, card=["broken"])
         assert ((await flow.notes())[1:], flow.asked) == (["invoice"], ["card", "invoice"])
 
 
 @rule("J14")
-async def test_the_jobs_policy_adds_no_tries_and_a_replay_adds_one(world: World, interpreter: list[str]) -> None:
+async def test_each_step_has_all_the_tries_of_its_jobs_policy(world: World, interpreter: list[str]) -> None:
+    policy = RetryPolicy(max_attempts=3, initial_backoff=0.02)
+    ship = block("try", step("ship"), any=True, otherwise=[step("refund")])
     async with world.worker(interpreter):
-        for handler in ("strict", "plain"):
-            flow = await world.start(handler, retried("card", 2), card=["declined"] * 3)
-            assert ("declined" in (await flow.dead_letter()).error, len(flow.asked)) == (True, 2)
+        flow = await world.start(step("card"), ship, retry=policy, card=["declined"] * 2, ship=["declined"] * 2)
+        assert (await flow.notes(), lengths_ms(await waits_of(flow))) == (["card", "ship"], [20, 40] * 2)
+
+        flow = await world.start(ship, retry=policy, ship=["declined"] * 3)
+        assert (await flow.notes(), flow.asked) == (["declined", "refund"], [*["ship"] * 3, "refund"])
+
+
+@rule("J14", "J15")
+async def test_the_jobs_attempts_add_no_tries_and_a_replay_adds_one(world: World, interpreter: list[str]) -> None:
+    raises_another = block("try", step("card"), any=True, otherwise=[ask("oops")])
+    async with world.worker(interpreter):
+        for action, attempts in ((retried("card", 2), 20), (step("card"), 2), (raises_another, 2)):
+            flow = await world.start(action, retry=RetryPolicy(attempts), card=["down"] * 3, oops=["down"] * 2)
+            await flow.dead_letter()
+            assert flow.asked.count("card") == 2, action
             await flow.replay()
             await flow.dead_letter()
             assert await flow.journal() == ["card FAILED handled", "WAIT DONE", "card FAILED"]
-            assert len(flow.asked) == 3
+            assert flow.asked.count("card") == 3, action
             await flow.replay()
             assert await flow.notes() == ["card"]
 
 
 @rule("J14")
-async def test_a_compensation_is_retried_after_a_last_try(world: World, interpreter: list[str]) -> None:
-    dropped = block("try", step("refund"), any=True, otherwise=[])
+async def test_failed_tries_open_a_breaker_which_then_spares_the_last_try(world: World, interpreter: list[str]) -> None:
+    await world.client.put_limit(LimitScope.QUEUE, world.queue, circuit_breaker=True)
     async with world.worker(interpreter):
-        for handler, refund in (("strict", step("refund")), ("strict", dropped), ("plain", step("refund"))):
-            undone = block("undo", retried("card", 1), otherwise=[refund])
-            flow = await world.start(handler, undone, card=["declined"], refund=["down"])
-            assert "declined" in (await flow.dead_letter()).error
-            assert flow.asked == ["card", "refund", "refund"]
+        failing = [await world.start(retried("card", 2, HOUR_MS), card=["declined"]) for _ in range(25)]
+        for flow in failing:
+            await flow.waits_for(f"{SLEEP}/card")
+        flow = await world.start(retried("card", 1), card=["declined"] * 2)
+        assert (await flow.notes(), flow.asked) == (["card"], ["card"] * 3)
 
 
 @rule("J14")
@@ -111,83 +148,104 @@ async def test_the_journal_decides_about_earlier_tries(world: World, interpreter
             (retried("card", 3), step("card"), ["card", "go"]),
             (step("card"), retried("card", 3), ["declined", "invoice", "go"]),
         ):
-            flow = await world.start("strict", *pay(before), card=["declined"])
+            flow = await world.start(*pay(before), card=["declined"])
             await flow.wake("go", pay(after))
             assert (await flow.notes(), len(flow.asked)) == (notes, 2)
 
 
 @rule("J14")
-async def test_a_concurrent_or_nested_step_pauses_in_place(world: World, interpreter: list[str]) -> None:
-    async def beside_another(ms: int, answers: list[str]) -> Flow:
+async def test_a_concurrent_step_pauses_in_place_and_records_each_try(world: World, interpreter: list[str]) -> None:
+    async def beside_another(ms: int, first: str, *later: str) -> Flow:
         """The other step is in progress when the first try fails."""
-        first, other = asyncio.Future(), asyncio.Future()
         both = block("parallel", retried("card", 3, ms), step("other"))
-        flow = await world.start("strict", both, card=[first, *answers[1:]], other=[other])
-        await eventually(lambda: len(flow.asked) == 2, "both steps", every_s=0.02)
-        first.set_result(answers[0])
-        other.set_result("other")
+        flow = await world.start(both, card=[asyncio.Future(), *later], **held("other"))
+        await flow.has_asked("card", "other")
+        await flow.end_try("card", first)
+        await flow.end_try("other", "other")
         return flow
 
     async with world.worker(interpreter) as worker:
-        flow = await beside_another(10, ["declined", "snooze", "down"])
+        flow = await beside_another(10, "declined", "snooze", "down")
         assert (await flow.notes(), flow.asked.count("card")) == (["card", "other"], 4)
-        assert sorted(await flow.journal()) == ["card DONE", "other DONE"]
+        assert await outcomes_of(flow) == ["card DONE", "card FAILED", "card FAILED", "other DONE"]
 
-        flow = await beside_another(10, ["declined"] * 4)
+        flow = await beside_another(10, *["declined"] * 4)
         assert ((await flow.dead_letter()).attempt, flow.asked.count("card")) == (1, 3)
-        assert sorted(await flow.journal()) == ["card FAILED", "other DONE"]
+        assert await outcomes_of(flow) == [*["card FAILED"] * 3, "other DONE"]
 
-        flow = await world.start("plain", step("outer") | {"body": [retried("card", 2, 10)]}, card=["declined"])
-        assert (await flow.notes(), flow.asked) == (["outer"], ["card", "card", "outer"])
-        assert await flow.journal() == ["outer DONE", "card DONE"]
-
-        async def other_is_done() -> bool:
-            return "other DONE" in await flow.journal()
-
-        flow = await beside_another(HOUR_MS, ["declined"])
-        await eventually(other_is_done, "the other step", every_s=0.05)
+        pausing = await beside_another(HOUR_MS, "declined")
+        counted = await beside_another(10, "declined", "drain declined", "declined")
+        await eventually(lambda: counted.asked.count("card") == 2, "the second try")
         await drain(worker)
-    (attempt,) = (await flow.execution()).attempts
+    (attempt,) = (await pausing.execution()).attempts
     assert (attempt.outcome, attempt.error_class) == ("SNOOZED", "raftsched.Shutdown")
-    assert sorted(await flow.journal()) == ["card PENDING", "other DONE"]
+
+    # The next worker knows how many tries are left, and how much of the pause.
+    pausing.script = [ask("run"), *pausing.script]
+    async with world.worker(interpreter) as worker:
+        await pausing.has_asked("run")
+        assert ("declined" in (await counted.dead_letter()).error, counted.asked.count("card")) == (True, 3)
+        await drain(worker)
+    assert await outcomes_of(pausing) == ["card FAILED", "other DONE"]
 
 
 @rule("J14")
 async def test_the_handlers_end_ends_a_pause_in_place(world: World, interpreter: list[str]) -> None:
-    async def ship_beside_pay(handler: str) -> Flow:
-        ship, pay = asyncio.Future(), asyncio.Future()
-        flow = await world.start(
-            handler, block("race", retried("ship", 3, HOUR_MS), step("pay")), ship=[ship], pay=[pay]
-        )
-        await eventually(lambda: len(flow.asked) == 2, "both steps", every_s=0.02)
-        ship.set_result("declined")
-        pay.set_result("broken")
+    async with world.worker(interpreter):
+        flow = await world.start(block("race", retried("ship", 3, HOUR_MS), step("pay")), **held("ship", "pay"))
+        await flow.has_asked("ship", "pay")
+        await flow.end_try("ship", "declined")
+        await flow.end_try("pay", "broken")
+        assert ("broken" in (await flow.dead_letter()).error, flow.asked.count("ship")) == (True, 1)
+
+
+@rule("J14", "J15")
+async def test_a_compensation_has_its_tries_and_the_error_is_then_final(world: World, interpreter: list[str]) -> None:
+    async with world.worker(interpreter):
+        for refund in (step("refund"), block("try", step("refund"), any=True)):
+            undone = block("undo", retried("card", 1), otherwise=[refund, ask("undone")])
+            flow = await world.start(undone, card=["declined"], refund=["down"])
+            letter = await flow.dead_letter()
+            assert ("declined" in letter.error, flow.asked) == (True, ["card", "refund", "refund", "undone"])
+            card, *_ = [entry async for entry in world.client.journal(letter.id)]
+            assert letter.error_class == card.error_class
+
+
+@rule("J19")
+async def test_no_try_overtakes_a_compensation(world: World, interpreter: list[str]) -> None:
+    async def ship_beside_pay(pause_ms: int) -> Flow:
+        both = block("race", retried("ship", 3, pause_ms), step("pay"))
+        undone = block("try", both, otherwise=[ask("caught"), step("refund")])
+        flow = await world.start(undone, wait("go"), **held("ship", "pay"))
+        await flow.has_asked("ship", "pay")
         return flow
 
     async with world.worker(interpreter):
-        for handler in ("strict", "plain"):
-            flow = await ship_beside_pay(handler)
-            assert ("broken" in (await flow.dead_letter()).error, flow.asked.count("ship")) == (True, 1)
-            assert sorted(await flow.journal()) == ["pay FAILED", "ship PENDING"]
-            await flow.replay()
-            assert (await flow.notes(), flow.asked.count("ship")) == ([], 2)
+        pausing = await ship_beside_pay(HOUR_MS)
+        await pausing.end_try("ship", "declined")
+        await pausing.end_try("pay", "declined")
+
+        running = await ship_beside_pay(0)
+        await running.end_try("pay", "declined")
+        await running.has_asked("caught")
+        # A whole flow takes longer than the claim of the refund would.
+        await (await world.start(step("other"))).notes()
+        assert "refund" not in running.asked
+        await running.end_try("ship", "declined")
+
+        for flow in (pausing, running):
+            await flow.wake("go")
+            assert await flow.notes() == ["declined", "caught", "refund", "go"]
+            assert sorted(flow.asked) == ["caught", "caught", "pay", "refund", "ship"]
 
 
-@rule("J15")
-async def test_a_strict_handlers_final_error_is_not_retried(world: World, interpreter: list[str]) -> None:
-    undone = block("undo", step("card"), otherwise=[step("refund")])
+@rule("J19")
+async def test_steps_keep_their_tries_while_the_handler_waits_for_all(world: World, interpreter: list[str]) -> None:
+    both = block("parallel", retried("ship", 3, 10), step("pay"))
     async with world.worker(interpreter):
-        flow = await world.start("strict", ask("run"), undone, card=["declined"], refund=["down"])
-        letter = await flow.dead_letter()
-        assert flow.asked == ["run", "card", "refund", "run", "refund"], "only the compensation's error is retried"
-        assert all(words in letter.error for words in ("declined", "is final", "retry policy")), letter.error
-        card, _ = [entry async for entry in world.client.journal(letter.id)]
-        assert letter.error_class == card.error_class
-
-        hidden = block("undo", step("card"), otherwise=[block("try", step("refund"), any=True, otherwise=[])])
-        flow = await world.start("strict", hidden, card=["declined"], refund=["down"])
-        await flow.dead_letter()
-        assert flow.asked == ["card", "refund", "refund"], "a compensation is retried although its error was dropped"
-
-        flow = await world.start("plain", undone, card=["down"])
-        assert (await flow.notes(), flow.asked[:3]) == (["card"], ["card", "refund", "card"])
+        flow = await world.start(block("try", both, otherwise=[step("refund")]), **held("ship", "pay"))
+        await flow.has_asked("ship", "pay")
+        await flow.end_try("pay", "declined")
+        await flow.end_try("ship", "declined")
+        await flow.notes()
+        assert flow.asked[2:] == ["ship", "refund"]

@@ -1,7 +1,6 @@
 """Runs the trials of many seeds together, on a real node or in the test kit."""
 
 import asyncio
-import itertools
 import uuid
 from collections.abc import Iterable, Sequence
 from unittest import mock
@@ -29,12 +28,11 @@ _MOST_ROUNDS = 100
 
 
 class Batch:
-    """Four trials for each seed: strict or not, and disturbed or not. They share a queue."""
+    """Two trials for each seed, of which one is disturbed. They share a queue."""
 
     def __init__(self, client: Client, seeds: Iterable[int]) -> None:
         self.queue = f"generated-{uuid.uuid4().hex}"
-        cases = itertools.product(seeds, ("strict", "plain"), (False, True))
-        self.trials = [Trial(client, seed, handler, is_disturbed=is_disturbed) for seed, handler, is_disturbed in cases]
+        self.trials = [Trial(client, seed, is_disturbed=one) for seed in seeds for one in (False, True)]
         self._by_name = {trial.name: trial for trial in self.trials}
 
     async def answer(self, question: Question) -> str:

@@ -10,12 +10,18 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from raftsched.client import Client, Execution, JobFailed
+from raftsched.client import Client, Execution, JobFailed, RetryPolicy
 from tests.conformance.flows.scripts import Action, Question, interpreting, start_flow
+from tests.conformance.programs.flows import POLICY
 from tests.conformance.running import Program
 from tests.waiting import DEADLINE_S, eventually
 
 Answer = str | asyncio.Future[str]
+
+
+def held(*questions: str) -> dict[str, list[Answer]]:
+    """Returns first answers that the test gives later."""
+    return {question: [asyncio.Future()] for question in questions}
 
 
 @dataclass
@@ -29,6 +35,8 @@ class Flow:
     answers: defaultdict[str, list[Answer]]
     job_id: int = 0
     asked: list[str] = field(default_factory=list)
+    # By question, the idempotency key at each time that it was asked.
+    keys: defaultdict[str, list[str]] = field(default_factory=lambda: defaultdict(list))
     # By question, the latest answer for which it has had to wait.
     open: dict[str, asyncio.Future[str]] = field(default_factory=dict)
 
@@ -44,8 +52,26 @@ class Flow:
             await self.notes()
         return await self.execution()
 
-    async def replay(self) -> None:
-        await self.client.replay([(await self.dead_letter()).id])
+    async def replay(self, from_entry: str = "") -> None:
+        await self.client.replay([(await self.dead_letter()).id], from_entry=from_entry)
+
+    async def has_asked(self, *questions: str) -> None:
+        await eventually(lambda: set(questions) <= set(self.asked), f"the questions {questions}", every_s=0.02)
+
+    async def answer_together(self, **answers: str) -> None:
+        """Answers `held` questions once all have been asked, so that their steps are concurrent."""
+        await self.has_asked(*answers)
+        for question, answer in answers.items():
+            self.open[question].set_result(answer)
+
+    async def end_try(self, name: str, answer: str) -> None:
+        """Answers a `held` step, and waits until the journal has that outcome."""
+
+        async def has_ended() -> bool:
+            return any(one.startswith((f"{name} DONE", f"{name} FAILED")) for one in await self.journal())
+
+        await self.answer_together(**{name: answer})
+        await eventually(has_ended, f"the outcome of {name}", every_s=0.05)
 
     async def waits_for(self, signal: str) -> Execution:
         """An empty name stands for children."""
@@ -78,20 +104,20 @@ class World:
     def __init__(self, client: Client, node: str) -> None:
         self.client = client
         self._node = node
-        self._queue = f"directed-{uuid.uuid4().hex}"
+        self.queue = f"directed-{uuid.uuid4().hex}"
         self._flows: list[Flow] = []
 
     def worker(self, command: Sequence[str]) -> AbstractAsyncContextManager[Program]:
-        return interpreting(command, self._node, self._queue, self._answer)
+        return interpreting(command, self._node, self.queue, self._answer)
 
     def define(self, *script: Action, **answers: list[Answer]) -> Flow:
         """Returns a flow that another can spawn."""
         self._flows.append(Flow(self.client, str(len(self._flows)), script, defaultdict(list, answers)))
         return self._flows[-1]
 
-    async def start(self, handler: str, *script: Action, **answers: list[Answer]) -> Flow:
+    async def start(self, *script: Action, retry: RetryPolicy = POLICY, **answers: list[Answer]) -> Flow:
         flow = self.define(*script, **answers)
-        flow.job_id = await start_flow(self.client, flow.name, handler=handler, queue=self._queue)
+        flow.job_id = await start_flow(self.client, flow.name, self.queue, retry)
         return flow
 
     async def _answer(self, question: Question) -> str:
@@ -100,6 +126,7 @@ class World:
         if question.id == "script":
             return json.dumps(flow.script)
         flow.asked.append(question.id)
+        flow.keys[question.id].append(question.key)
         answer = flow.answers[question.id].pop(0) if flow.answers[question.id] else question.id
         if isinstance(answer, str):
             return answer

@@ -23,9 +23,7 @@ class Place:
     answer: str = ""
     # For a step that fails: the flow that handles the failure, and the stage at which that flow gets it.
     handled_by: "tuple[Flow, int] | None" = None
-    # The remaining fields are for a point. An error here would reopen a failure of a handler that is not strict (J10).
-    reopens_failure: bool = False
-    # A step or a wait has failed before, so a snooze here may be refused (J11).
+    # The remaining fields are for a point. After a failed step or wait, a snooze here may be refused (J11).
     follows_failure: bool = False
     is_before_wait: bool = False
     # The signal that is sent here, and the one that is sent once the following wait has suspended the flow.
@@ -83,8 +81,6 @@ class _Writer:
         self.flow = flows[flow.name] = flow
         self._numbers = itertools.count(1)
         self._stage = 0
-        # Whether the last wait, or a step since then, has failed.
-        self._has_recent_failure = False
 
     def write_root(self) -> None:
         flow = self.flow
@@ -111,7 +107,7 @@ class _Writer:
     def _point(self, **fields: object) -> Action:
         name = self._name("point")
         fields["follows_failure"] = not {"declined", "timeout", "child failed"}.isdisjoint(self.flow.notes)
-        self.flow.places[name] = Place(self._stage, reopens_failure=self._has_recent_failure, **fields)
+        self.flow.places[name] = Place(self._stage, **fields)
         return ask(name)
 
     def _next_stage(self, **fields: object) -> Action:
@@ -126,13 +122,11 @@ class _Writer:
         place = self.flow.places[question] = Place(self._stage, is_step=True, answer=answer)
         self.flow.notes += filter(None, [answer])
         if answer == "declined":
-            place.handled_by, self._has_recent_failure = (self.flow, self._stage), True
+            place.handled_by = self.flow, self._stage
         return step(name or question, question)
 
-    def _wait(self, action: Action, *, fails: bool = False, **fields: object) -> list[Action]:
-        point = self._next_stage(is_before_wait=True, **fields)
-        self._has_recent_failure = fails
-        return [point, action]
+    def _wait(self, action: Action, **fields: object) -> list[Action]:
+        return [self._next_stage(is_before_wait=True, **fields), action]
 
     def _child(self, *, may_break: bool = False) -> "_Writer":
         flow = Flow(f"{self.flow.name}/{self._name('child')}", may_break=may_break and self.flow.may_break)
@@ -213,7 +207,7 @@ class _Writer:
     def _failed_child(self) -> list[Action]:
         children = [self._good_child(may_break=False) for _ in range(self._rng.randint(0, 1))]
         actions = self._spawn(*children, self._bad_child())
-        actions += self._wait(wait(allow=self._rng.random() < 0.3), fails=True)
+        actions += self._wait(wait(allow=self._rng.random() < 0.3))
         self.flow.notes.append("child failed")
         return [block("try", *actions, RESULTS, step("wrong"), otherwise=self._fallback())]
 
@@ -222,6 +216,6 @@ class _Writer:
         stuck, fails = self._child().flow, self._rng.random() < 0.5
         stuck.script = [wait("never")]
         actions = self._spawn(stuck, self._bad_child()) if fails else self._spawn(stuck)
-        actions += self._wait(wait(fast=True) if fails else wait(ms=1), fails=fails)
+        actions += self._wait(wait(fast=True) if fails else wait(ms=1))
         self.flow.notes.append("child failed" if fails else "timeout")
         return [block("try", *actions, RESULTS, otherwise=[self._next_stage(), CANCEL, *self._fallback()])]

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Any, NamedTuple
 
 from raftsched.client import Client, RetryPolicy
-from tests.conformance.programs.flows import MAX_ATTEMPTS
+from tests.conformance.programs.flows import HANDLER, POLICY
 from tests.conformance.running import Program, running
 
 Action = dict[str, Any]
@@ -27,8 +27,12 @@ def retried(name: str, tries: int, ms: int = 0) -> Action:
     return step(name) | {"tries": tries, "ms": ms}
 
 
-def sleep(ms: int, *, until: bool = False) -> Action:
-    return {"do": "sleep", "ms": ms, "until": until}
+def sleep(ms: int, *, until: bool = False, name: str = "") -> Action:
+    return {"do": "sleep", "ms": ms, "until": until, "name": name}
+
+
+def send(handler: str, request_id: str = "") -> Action:
+    return {"do": "send", "name": handler, "id": request_id}
 
 
 def spawn(key: str, *flows: str) -> Action:
@@ -43,20 +47,29 @@ def block(verb: str, *body: Action, otherwise: Sequence[Action] = (), **options:
     return {"do": verb, "body": body, "otherwise": otherwise, **options}
 
 
+def together(*names: str) -> Action:
+    return block("parallel", *map(step, names))
+
+
+def inside(name: str, *body: Action) -> Action:
+    return step(name) | {"body": body}
+
+
 class Question(NamedTuple):
     flow: str
     id: str
     job_id: int
     execution_id: int
+    key: str
 
     @classmethod
     def parse(cls, text: str) -> "Question":
-        flow, question, job_id, execution_id = text.split()
-        return cls(flow, question, int(job_id), int(execution_id))
+        flow, question, job_id, execution_id, key = text.split()
+        return cls(flow, question, int(job_id), int(execution_id), key)
 
 
-async def start_flow(client: Client, flow: str, *, handler: str, queue: str) -> int:
-    return (await client.create(handler, payload=flow, queue=queue, retry=RetryPolicy(max_attempts=MAX_ATTEMPTS))).id
+async def start_flow(client: Client, flow: str, queue: str, retry: RetryPolicy = POLICY) -> int:
+    return (await client.create(HANDLER, payload=flow, queue=queue, retry=retry)).id
 
 
 @contextlib.asynccontextmanager

@@ -7,7 +7,7 @@ is an effect too many.
 import asyncio
 import json
 import random
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
 
@@ -24,6 +24,8 @@ class _Progress:
     """What the world has seen of one flow."""
 
     effects: Counter[str] = field(default_factory=Counter)
+    # By question of a step, the idempotency keys that it has had.
+    keys: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     # The highest stage that a run has certainly begun. The failures of lower stages are handled.
     stage: int = 0
     # The number of accidents, by the value that `stage` had.
@@ -41,15 +43,15 @@ class _Progress:
 class Trial:
     """One job for the seed's root flow. A disturbed trial has accidents, and begins with the unpatched scripts."""
 
-    def __init__(self, client: Client, seed: int, handler: str, *, is_disturbed: bool) -> None:
-        self.name = f"{seed}-{handler}-{'disturbed' if is_disturbed else 'undisturbed'}"
+    def __init__(self, client: Client, seed: int, *, is_disturbed: bool) -> None:
+        self.name = f"{seed}-{'disturbed' if is_disturbed else 'undisturbed'}"
         self.job_id = 0
         # The root's notes, or the error of a dead letter that no accident explains.
         self.result: list[str] | str | None = None
         self.is_disturbed = self.has_old_code = is_disturbed
         self.is_interrupted = False
         self.accidents: Counter[str] = Counter()
-        self._client, self._handler, self._rng = client, handler, random.Random(self.name)
+        self._client, self._rng = client, random.Random(self.name)
         self._flows = generate(seed, self.name)
         self._progress = {name: _Progress() for name in self._flows}
         self._place_count = sum(len(flow.places) for flow in self._flows.values())
@@ -61,7 +63,7 @@ class Trial:
         self._history: list[str] = []
 
     async def start(self, queue: str) -> None:
-        self.job_id = await start_flow(self._client, self.name, handler=self._handler, queue=queue)
+        self.job_id = await start_flow(self._client, self.name, queue)
 
     def interrupt_later(self, interrupt: Callable[[], Awaitable[object]] | None) -> None:
         """Awaits any `interrupt` at a random later question. That run then continues once its worker is draining."""
@@ -83,6 +85,8 @@ class Trial:
         place = progress.last = flow.places.get(question.id) or Place(0, is_step=True)
         progress.stage = max(progress.stage, place.stage)
         progress.in_progress = progress.in_progress | {question.id} if place.is_step else set()
+        if place.is_step:
+            progress.keys[question.id].add(question.key)
         if self.has_old_code:
             progress.asked_by_old_code.add(question.id)
         answer = self._accident(flow, place) or self._planned_answer(question, place)
@@ -140,14 +144,12 @@ class Trial:
     def _accident(self, flow: Flow, place: Place) -> str:
         """Returns an answer that no script catches, or usually nothing."""
         progress = self._progress[flow.name]
-        is_spared = progress.is_disturbed or (place.reopens_failure and self._handler == "plain")
-        if not self.is_disturbed or is_spared or progress.accidents[progress.stage] >= _MOST_ACCIDENTS:
+        if not self.is_disturbed or progress.is_disturbed or progress.accidents[progress.stage] >= _MOST_ACCIDENTS:
             return ""
         # Every run passes the points again, so each gets a lower chance.
         if self._rng.random() >= (0.2 if place.is_step else 0.04):
             return ""
-        # A snooze is not its step's failure, so by J10 it too may reopen those of a handler that is not strict.
-        may_snooze = self._handler == "strict" if place.is_step else not place.follows_failure
+        may_snooze = place.is_step or not place.follows_failure
         accident = self._rng.choice(["down"] * 2 + ["snooze"] * may_snooze + ["broken"] * 2 * flow.may_break)
         self.accidents[accident] += 1
         progress.accidents[progress.stage] += 1
@@ -184,3 +186,6 @@ class Trial:
             allowed = (1, 1 + (name in progress.killed)) if name in expected else (0,)
             if progress.effects[name] not in allowed:
                 yield f"{flow.name} {name} has taken effect {progress.effects[name]} times, not {allowed[0]}"
+        yield from (
+            f"{flow.name} {name} has had the keys {keys}" for name, keys in progress.keys.items() if len(keys) > 1
+        )

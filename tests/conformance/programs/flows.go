@@ -52,8 +52,7 @@ func main() {
 	defer stop()
 	go readAnswers()
 	w := &raftsched.Worker{Queues: []string{os.Getenv("QUEUE")}, Concurrency: 1000, Grace: 10 * time.Minute}
-	raftsched.Handle(w, "plain", interpret)
-	raftsched.Handle(w, "strict", interpret)
+	raftsched.Handle(w, "scripted", interpret)
 	if err := w.Run(ctx); err != nil {
 		log.Fatal(err)
 	}
@@ -85,14 +84,14 @@ func interpret(ctx context.Context, e *raftsched.Execution, flow string) ([]stri
 func (r *run) answer(id string) (string, error) {
 	number, answered := fmt.Sprint(questions.Add(1)), make(chan string, 1)
 	waiting.Store(number, answered)
-	fmt.Println(number, r.flow, id, r.e.JobID, r.e.ID)
+	fmt.Println(number, r.flow, id, r.e.JobID, r.e.ID, r.e.IdempotencyKey())
 	answer, awaitsDrain := strings.CutPrefix(<-answered, "drain ")
 	if awaitsDrain {
 		<-r.e.Draining()
 	}
 	switch answer {
 	case "declined":
-		return "", errDeclined
+		return "", raftsched.WithClass(errDeclined, "app.Declined")
 	case "down":
 		return "", raftsched.RetryAfter(errors.New(answer), 0)
 	case "snooze":
@@ -136,8 +135,17 @@ func (r *run) act(ctx context.Context, a action) (err error) {
 			return r.e.SleepUntil(ctx, time.Now().Add(a.duration()))
 		}
 		return r.e.Sleep(ctx, a.duration())
+	case "dedup":
+		_, err = raftsched.Dedup(ctx, r.e, raftsched.Key{}, func() (string, error) { return r.answer(a.ID) })
+	case "send":
+		var options []raftsched.Option
+		if a.ID != "" {
+			options = append(options, raftsched.RequestID(a.ID))
+		}
+		_, err = r.e.Client().Create(ctx, a.Name, nil, options...)
 	case "spawn":
-		task := raftsched.NewTask[string, []string](r.e.Handler, raftsched.Queue(r.e.Queue), raftsched.Retry(20, time.Second))
+		task := raftsched.NewTask[string, []string](r.e.Handler, raftsched.Queue(r.e.Queue),
+			raftsched.Retry(20, time.Second), raftsched.NonRetryable("app.Declined"))
 		r.children, err = task.Spawn(ctx, r.e, a.Name, a.Names)
 	case "wait":
 		return r.note(r.wait(ctx, a))
@@ -168,6 +176,20 @@ func (r *run) act(ctx context.Context, a action) (err error) {
 		return r.branch(ctx, a, applies)
 	case "parallel":
 		return r.inParallel(ctx, a.Body)
+	case "collect":
+		ended := make(chan []string)
+		for _, one := range a.Body {
+			go func() {
+				branch := run{e: r.e, flow: r.flow}
+				if err := branch.act(ctx, one); err != nil {
+					branch.notes = []string{err.Error()}
+				}
+				ended <- branch.notes
+			}()
+		}
+		for range a.Body {
+			r.notes = append(r.notes, <-ended...)
+		}
 	case "race":
 		ended := make(chan error, len(a.Body))
 		for _, one := range a.Body {

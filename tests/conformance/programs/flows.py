@@ -1,15 +1,18 @@
-"""A worker whose handlers "strict" and "plain" interpret scripts. flows.go and flows.ts do the same.
+"""A worker whose handler "scripted" interprets scripts. flows.go and flows.ts do the same.
 
-The test plays the outside world. The worker prints each *question* as `NUMBER FLOW ID JOB_ID EXECUTION_ID`, and reads
-`NUMBER ANSWER` from stdin. FLOW is the job's payload. Each run first asks for the id "script", and gets a list of
-actions as JSON. It returns the strings that these have noted, without empty ones. It serves the queue in QUEUE.
+The test plays the outside world. The worker prints each *question* as `NUMBER FLOW ID JOB_ID EXECUTION_ID KEY`, and
+reads `NUMBER ANSWER` from stdin. FLOW is the job's payload, and KEY is the idempotency key at that place. Each run
+first asks for the id "script", and gets a list of actions as JSON. It returns the strings that these have noted,
+without empty ones. It serves the queue in QUEUE.
 
 | "do" | Behaviour | Notes |
 |---|---|---|
 | ask | asks for its "id" | the answer |
 | step | runs "body" and asks for its "id", in the step "name" | the answer |
 | step, with "tries" | the same, with a retry policy of that many attempts and a first backoff of "ms" | the answer |
-| sleep | sleeps for "ms"; with "until", until the time that is "ms" from now | |
+| sleep | sleeps for "ms", with any "name"; with "until", until the time that is "ms" from now | |
+| dedup | asks for its "id", under the default deduplication key | |
+| send | creates a job of the handler "name" in the default queue, with any request "id" | |
 | spawn | spawns the flows in "names" under the key "name", with this run's handler | |
 | wait | waits for children, with "fast" and "allow", or for the signals in "names"; "ms" is a timeout | the value |
 | results, cancel | uses the latest spawn | the children's notes |
@@ -17,19 +20,21 @@ actions as JSON. It returns the strings that these have noted, without empty one
 | undo | runs "body"; after any error, runs "otherwise" outside the `except` block, and raises the error | |
 | if, patch | runs "body" if "name" is the last note, or a patch that applies; else "otherwise" | |
 | parallel | runs the actions of "body" at once, and after all have ended, raises the first one's error | theirs |
+| collect | the same, for actions that raise nothing | theirs, as they end |
 | race | runs the actions of "body" at once, and raises the first error without waiting for the others | |
 
 | Answer | Meaning |
 |---|---|
-| declined | raises an error of the application's own class |
+| declined | raises an error of the application's own class, which the job's policy does not retry |
 | down, snooze | fails or snoozes, and asks for an immediate retry, as with `RetryAfter(0)` |
 | broken, refused | fails permanently, with that word |
 | large | stands for the largest value that a step can store |
 | huge | stands for a value that no step can store |
+| run key | stands for the run's idempotency key |
 | end | ends early, with the only note "ended early" |
 | drain ANSWER | waits until the worker is draining, and then takes that answer |
 
-Release 0.4.0 runs this file too, with only the handler "plain".
+Earlier releases run this file too, with the actions that they have.
 """
 
 import asyncio
@@ -44,6 +49,7 @@ from datetime import UTC, datetime, timedelta
 
 from raftsched.client import (
     ChildFailed,
+    Client,
     Context,
     JobSpec,
     PermanentError,
@@ -56,7 +62,11 @@ from raftsched.client import (
 
 # As JSON, the text has two more bytes.
 SIZES = {"large": (1 << 20) - 2, "huge": (1 << 20) - 1}
-MAX_ATTEMPTS = 20
+HANDLER = "scripted"
+# Go and TypeScript name their class app.Declined. The test kit imports this file, and a worker runs it.
+POLICY = RetryPolicy(
+    max_attempts=20, non_retryable_errors=("app.Declined", "__main__.Declined", f"{__name__}.Declined")
+)
 Ask = Callable[[str], Awaitable[str]]
 
 
@@ -80,7 +90,8 @@ class Run:
 
     async def answer(self, question: str) -> str | None:
         context = self._context
-        answer = await self._ask(f"{context.payload.decode()} {question} {context.job_id} {context.execution_id}")
+        place = f"{context.job_id} {context.execution_id} {context.idempotency_key}"
+        answer = await self._ask(f"{context.payload.decode()} {question} {place}")
         if answer.startswith("drain "):
             await context.draining.await_()
         match answer := answer.removeprefix("drain "):
@@ -92,6 +103,8 @@ class Run:
                 raise Snooze(0)
             case "broken" | "refused":
                 raise PermanentError(answer)
+            case "run key":
+                return context.run_idempotency_key
             case "end":
                 raise Ended
         return "x" * SIZES[answer] if answer in SIZES else answer
@@ -113,15 +126,19 @@ class Run:
             case "step" if "tries" in action:
                 policy = RetryPolicy(max_attempts=action["tries"], initial_backoff=action["ms"] / 1000)
                 self._note(await context.with_retry(policy).astep(name, self._work, body, action["id"]))
-            case "sleep" if action.get("until"):
-                await context.asleep_until(datetime.now(UTC) + timedelta(milliseconds=action["ms"]))
             case "sleep":
-                await context.asleep(action["ms"] / 1000)
+                await self._sleep(action)
+            case "dedup":
+                async with context.dedup() as claim:
+                    if not claim.done:
+                        await self.answer(action["id"])
+            case "send":
+                async with Client() as client:
+                    await client.create(name, request_id=action["id"] or None)
             case "step":
                 self._note(await context.astep(name, self._work, body, action["id"]))
             case "spawn":
-                settings = {"queue": context.queue, "retry": RetryPolicy(max_attempts=MAX_ATTEMPTS)}
-                jobs = [JobSpec(context.handler, payload=flow, **settings) for flow in action["names"]]
+                jobs = [JobSpec(HANDLER, payload=flow, queue=context.queue, retry=POLICY) for flow in action["names"]]
                 self._children = await context.aspawn(jobs, key=name)
             case "wait":
                 self._note(await self._wait(action))
@@ -138,12 +155,21 @@ class Run:
                 await self.run(body if holds else otherwise)
             case "parallel":
                 await self._in_parallel(body)
+            case "collect":
+                await asyncio.gather(*(self.run([one]) for one in body))
             case "race":
                 await asyncio.gather(*(Run(context, self._ask).run([one]) for one in body))
 
     async def _work(self, body: list[dict], question: str) -> str | None:
         await Run(self._context, self._ask).run(body)
         return await self.answer(question)
+
+    async def _sleep(self, action: dict) -> None:
+        options = {"name": action["name"]} if action["name"] else {}
+        if action["until"]:
+            await self._context.asleep_until(datetime.now(UTC) + timedelta(milliseconds=action["ms"]), **options)
+        else:
+            await self._context.asleep(action["ms"] / 1000, **options)
 
     async def _undo(self, body: list[dict], otherwise: list[dict]) -> None:
         (outcome,) = await asyncio.gather(self.run(body), return_exceptions=True)
@@ -177,6 +203,7 @@ class Run:
 def worker(queue: str, ask: Ask) -> Worker:
     app = Worker(queues=[queue], concurrency=1_000, grace=600)
 
+    @app.handler(HANDLER)
     async def interpret(context: Context) -> list[str]:
         run = Run(context, ask)
         try:
@@ -184,12 +211,6 @@ def worker(queue: str, ask: Ask) -> Worker:
         except Ended:
             return context.end_early(["ended early"])
 
-    # The releases without `patched` have no `strict` either.
-    if hasattr(Context, "patched"):
-        app.handler("strict", strict=True)(interpret)
-        app.handler("plain", strict=False)(interpret)
-    else:
-        app.handler("plain")(interpret)
     return app
 
 

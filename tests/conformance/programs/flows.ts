@@ -30,7 +30,10 @@ interface Action {
   any?: boolean;
 }
 
-class Declined extends Error {}
+class Declined extends Error {
+  override name = "app.Declined";
+}
+
 class Ended extends Error {}
 
 const CAUGHT = Object.entries({ declined: Declined, timeout: WaitTimeout, "child failed": ChildFailed });
@@ -49,7 +52,7 @@ class Run {
 
   async answer(id: string): Promise<string> {
     const { execution } = this;
-    console.log(`${waiting.length} ${this.flow} ${id} ${execution.jobId} ${execution.id}`);
+    console.log(`${waiting.length} ${this.flow} ${id} ${execution.jobId} ${execution.id} ${execution.idempotencyKey}`);
     const whole = await new Promise<string>((resolve) => waiting.push(resolve));
     const answer = whole.replace(/^drain /, "");
     if (answer !== whole && !execution.draining.aborted) await once(execution.draining, "abort");
@@ -84,9 +87,14 @@ class Run {
       }
       case "sleep":
         return action.until ? execution.sleepUntil(new Date(Date.now() + ms)) : execution.sleep(ms);
+      case "dedup":
+        return execution.dedup(text, () => this.answer(id));
+      case "send":
+        return execution.client.create(name, id ? { requestId: id } : {});
       case "spawn": {
         const { handler, queue } = execution.job;
-        const jobs = names.map((payload) => ({ handler, queue, payload, maxAttempts: 20 }));
+        const retry = { maxAttempts: 20, nonRetryableErrors: ["app.Declined"] };
+        const jobs = names.map((payload) => ({ handler, queue, payload, retry }));
         this.#children = await execution.spawnJobs(jobs, json<string[]>(), { key: name });
         return;
       }
@@ -112,6 +120,8 @@ class Run {
         return this.run(this.#notes.at(-1) === name ? body : otherwise);
       case "patch":
         return this.run((await execution.patched(name)) ? body : otherwise);
+      case "collect":
+        return Promise.all(body.map((one) => this.#act(one)));
       case "race":
         await Promise.all(body.map((one) => new Run(this.flow, execution).run([one])));
         return;
@@ -150,7 +160,6 @@ const worker = new Worker({
   graceMs: 600_000,
   logger: { info: console.error, warn: console.error },
 });
-worker.handle("plain", text, interpret);
-worker.handle("strict", text, interpret);
+worker.handle("scripted", text, interpret);
 await worker.run();
 process.stdin.destroy();

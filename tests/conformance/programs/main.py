@@ -406,8 +406,7 @@ def worker(*_unused: str) -> None:
     for kind in ("text", "bytes", "json", "record"):
         add_value_handlers(kind)
     for name, function in HANDLERS.items():
-        # `flow` is not strict in Go and TypeScript either.
-        app.handler(name, keep_success_output=name == "write.keep", strict=name != "flow")(function)
+        app.handler(name, keep_success_output=name == "write.keep")(function)
     app.run()
 
 
