@@ -84,6 +84,8 @@ class Context:
     # Why the worker has stopped this execution; None if it has not.
     stop_reason: StopReason | None = None
     _event: threading.Event | None = None
+    # Internal to the worker: cancels the coroutine that the handler's thread waits for; see worker/awaiting.py.
+    on_stop: Callable[[], object] | None = None
     # Internal to the worker: the run's steps, spawns and waits, created on first use.
     family: "Family | None" = None
     # Internal to the worker: the attempt's output and progress, created on first use.
@@ -661,6 +663,8 @@ class Context:
             event = self._event
         if event is not None:
             event.set()
+        if (on_stop := self.on_stop) is not None:
+            on_stop()
 
 
 def _stop_of(reference: "weakref.ref[Context]") -> ExecutionStopped | None:

@@ -25,6 +25,8 @@ WAITING_CLASS = "raftsched.Waiting"
 RETURNED_CLASS = "raftsched.Returned"
 # The class of the snooze that replaces a failure while a circuit breaker is open.
 CIRCUIT_OPEN_CLASS = "raftsched.CircuitOpen"
+# The class of the snooze by which a worker leaves a payload with an unknown field to a worker with newer code.
+UNKNOWN_FIELD_CLASS = "raftsched.UnknownField"
 # The class of a parent that returned, and has a failed child that none of its waits had reported.
 CHILD_FAILED_CLASS = "raftsched.ChildFailed"
 # A base class of an error that is permanent only because its job must not run twice. It may still show an outage.

@@ -17,7 +17,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.durations import format_duration
 from raftsched.model.error_patterns import warning_line
 from raftsched.model.phrases import counted, rough_duration
-from raftsched.model.retry import CIRCUIT_OPEN_CLASS
+from raftsched.model.retry import CIRCUIT_OPEN_CLASS, UNKNOWN_FIELD_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, attempts_of
 from raftsched.state.queries.handovers import retry_job_of
@@ -111,6 +111,18 @@ def _awaiting_retry(
     retry = f"execution retry {record.id}" if can_retry else ""
     if row.status == ExecutionState.SNOOZED:
         latest = attempts_of(ctx.view, record)[-1:]
+        if latest and latest[0].error_class == UNKNOWN_FIELD_CLASS:
+            return make_explanation(
+                "SNOOZED",
+                f"{subject} waits for a worker that knows all its fields, and is due again {when}: "
+                + error_line(latest[0].error),
+                "deploy the workers that know the field, or cancel the job if its sender is wrong; it becomes a dead"
+                " letter an hour after it was due",
+                f"execution get {record.id}",
+                until_ms=row.changed_ms,
+                error=latest[0].error,
+                error_class=UNKNOWN_FIELD_CLASS,
+            )
         is_interrupted = any(one.is_interrupted for one in latest)
         cause = "released by a worker that stopped" if is_interrupted else "snoozed by its handler"
         if latest and latest[0].error_class == CIRCUIT_OPEN_CLASS:

@@ -172,6 +172,7 @@ def reject_unevaluated(result: object, what: str) -> None:
         if inspect.iscoroutine(result):
             result.close()
         raise PlainFailure(
-            f"{what} a {type(result).__name__}, which never runs: declare the handler with async def, and await it",
+            f"{what} a {type(result).__name__}, which never runs: declare the handler with async def, and await it."
+            " A decorator around such a function needs functools.wraps",
             permanent=True,
         )

@@ -46,6 +46,15 @@ class Body:
     def have_equal_arguments(self, payload: bytes, other: bytes) -> bool:
         return self.codec.have_equal_arguments(payload, other)
 
+    def check_fields(self, payload: bytes) -> None:
+        self.codec.check_fields(payload)
+
+    def decorated(self, decorator: Callable[[Callable[..., Any]], Callable[..., Any]]) -> "Body":
+        """Returns a copy that calls the function through the decorator."""
+        other = Body(self.function, self.name)
+        other._call = decorator(self._call)
+        return other
+
     def decode_result(self, result: bytes) -> Any:
         return self.codec.decode_result(result)
 

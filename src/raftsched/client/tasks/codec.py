@@ -39,6 +39,7 @@ from raftsched.client.tasks.differences import ValueChanged, differences
 from raftsched.client.tasks.fork_guard import delays_forks
 from raftsched.client.tasks.json_type import JsonType
 from raftsched.client.tasks.layout import Layout
+from raftsched.client.tasks.unknown_fields import UnknownField
 
 _MAX_SHOWN = 5
 # By default Pydantic refuses bytes that are not UTF-8, and writes null for an infinite number.
@@ -115,20 +116,31 @@ class Codec:
     def decode_arguments(self, payload: bytes) -> dict[str, Any]:
         """Returns the arguments by parameter name.
 
-        Raises WrongArguments, which is not retried. An unknown field is an error like an unknown parameter, so that an
-        older worker never runs a job without a part of its arguments.
+        Raises UnknownField, so that an older worker never runs a job without a part of its arguments. For any other
+        mismatch it raises WrongArguments, which is not retried.
         """
         try:
             arguments: dict[str, Any] = self._arguments.read(payload or b"{}")
         except ValidationError as error:
-            violations = _violations(error)
+            # A renamed field is both missing and unknown.
+            violations, unknown = _violations(error), self._arguments.undeclared_fields(payload)
         else:
-            unknown = self._arguments.unknown_fields(payload, arguments) if self._has_fields and payload else ()
+            unknown = self._arguments.unknown_fields(payload, arguments) if self._has_fields and payload else []
             if not unknown:
                 return arguments
-            violations = [FieldViolation(".".join(map(str, path)), _UNKNOWN) for path in unknown]
+            violations = []
+        found = [FieldViolation(".".join(map(str, path)), _UNKNOWN) for path in unknown]
+        violations = [*found, *(one for one in violations if one not in found)]
         message = f"the payload does not fit {self._name}{self._signature}: {_describe(violations)}"
+        if any(one.description == _UNKNOWN for one in violations):
+            raise UnknownField(message)
         raise WrongArguments(message, permanent=True)
+
+    @delays_forks
+    def check_fields(self, payload: bytes) -> None:
+        """Raises the error of `decode_arguments` if the payload has an unknown field. Others are not even decoded."""
+        if self._arguments.undeclared_fields(payload):
+            self.decode_arguments(payload)
 
     def have_equal_arguments(self, payload: bytes, other: bytes) -> bool:
         """Whether the two payloads call the function with equal values, counting the defaults of omitted arguments."""
@@ -136,7 +148,7 @@ class Codec:
         for call, encoded in zip(calls, (payload, other), strict=True):
             try:
                 call.arguments.update(self.decode_arguments(encoded))
-            except WrongArguments:
+            except (WrongArguments, UnknownField):
                 return False
             call.apply_defaults()
         return not any(differences(calls[0].arguments, calls[1].arguments))
@@ -312,7 +324,7 @@ def _violations(error: ValidationError, root: str = "") -> list[FieldViolation]:
     return [
         FieldViolation(
             ".".join(map(str, (root, *found["loc"]) if root else found["loc"])) or "arguments",
-            _UNKNOWN if found["type"] == "extra_forbidden" else found["msg"],
+            _UNKNOWN if found["type"] in ("extra_forbidden", "unexpected_keyword_argument") else found["msg"],
         )
         for found in error.errors(include_url=False, include_input=False)
     ]

@@ -166,10 +166,10 @@ def _alias_paths(field: _Node) -> list[list[Any]]:
 
 
 def _is_closed(node: _Node, key: object) -> bool:
-    """Whether the node's class silently drops this unknown key only because it has no `extra` setting of its own."""
+    """Whether the node's class has no use for this unknown key, and does not say that it ignores such keys."""
     # A dataclass writes a field with `init=False`, and computes it again instead of reading it.
     is_computed = key in getattr(node.get("owner"), "__dataclass_fields__", ())
-    return node["type"] in _OBJECT_KINDS and _extra_setting(node) is None and not is_computed
+    return node["type"] in _OBJECT_KINDS and _extra_setting(node) in (None, "forbid") and not is_computed
 
 
 def _extra_setting(node: _Node) -> str | None:

@@ -13,6 +13,7 @@ from raftsched.client.errors import InvalidField
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, truncate
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.limits import TaskLimits
+from raftsched.client.worker.awaiting import awaiting, hides_coroutine
 from raftsched.client.worker.hooks import Hook
 from raftsched.client.worker.middleware import Middleware, check_middleware, wrap_in_middleware
 from raftsched.client.worker.signatures import with_two_arguments
@@ -48,6 +49,8 @@ class Handler:
     keep_success_output: bool = False
     # None for a plain handler, and for a task without any.
     limits: TaskLimits | None = None
+    # For a task: raises UnknownField for a payload that the function would refuse with that error.
+    check_fields: Callable[[bytes], None] | None = None
 
 
 class HandlerRegistry:
@@ -124,7 +127,7 @@ class HandlerRegistry:
         mode = _mode(function, process=process, inline=inline)
         self._handlers[name] = Handler(
             name,
-            with_two_arguments(function, is_async=mode is Mode.ASYNC),
+            _with_handler_signature(function, mode),
             mode,
             keep_success_output=keep_success_output,
         )
@@ -141,12 +144,15 @@ class HandlerRegistry:
         """Registers a task's body as a handler. Raises InvalidField, like `add`."""
         self.check_name(body.name)
         mode = _mode(body.function, process=process, inline=inline)
+        if mode is Mode.THREAD and hides_coroutine(body.function):
+            body = body.decorated(awaiting)
         self._handlers[body.name] = Handler(
             body.name,
             body.arun if mode is Mode.ASYNC else body.run,
             mode,
             keep_success_output=keep_success_output,
             limits=limits or None,
+            check_fields=body.check_fields,
         )
 
     def add_middleware(self, middleware: Middleware) -> None:
@@ -184,7 +190,7 @@ class HandlerRegistry:
         if self._fallback is not None:
             raise InvalidField("this worker has a fallback already", field="function")
         mode = _mode(function, process=False, inline=False)
-        function = with_two_arguments(function, is_async=mode is Mode.ASYNC)
+        function = _with_handler_signature(function, mode)
         self._fallback = Handler("*", function, mode)
 
     def slots_for(self, concurrency: int, processes: int) -> int:
@@ -218,6 +224,11 @@ class HandlerRegistry:
         return Handler(name, snooze, Mode.INLINE)
 
 
+def _with_handler_signature(function: Callable[..., Any], mode: Mode) -> Callable[..., Any]:
+    adapted = with_two_arguments(function, is_async=mode is Mode.ASYNC)
+    return awaiting(adapted) if mode is Mode.THREAD and hides_coroutine(function) else adapted
+
+
 def _mode(function: Callable[..., Any], *, process: bool, inline: bool) -> Mode:
     if process and inline:
         raise InvalidField("a handler is either inline or runs in a process", field="process")
@@ -234,4 +245,4 @@ def _mode(function: Callable[..., Any], *, process: bool, inline: bool) -> Mode:
                 "a handler that runs in a process must be a function at the top level of its module", field="process"
             )
         return Mode.PROCESS
-    return Mode.INLINE if inline else Mode.THREAD
+    return Mode.INLINE if inline and not hides_coroutine(function) else Mode.THREAD

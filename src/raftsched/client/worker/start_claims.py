@@ -26,6 +26,9 @@ async def claim_start(block: HeldLeaseBlock, index: int, context: Context) -> No
     It waits while the cluster is unavailable, because the claim may have been stored, and no other lease would then
     ever do the work. Raises ExecutionStopped if the execution is stopped meanwhile.
     """
+    if (check_fields := block.handler(index).check_fields) is not None:
+        # After the claim, a snooze would fail the attempt.
+        check_fields(context.payload)
     request = dedup_pb2.ClaimRequest(
         namespace=context.namespace, execution_id=context.execution_id, token=context.token
     )
