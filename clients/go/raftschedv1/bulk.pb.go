@@ -178,6 +178,8 @@ type BulkAction struct {
 	KeepProgress bool `protobuf:"varint,18,opt,name=keep_progress,json=keepProgress,proto3" json:"keep_progress,omitempty"`
 	// See ReplayDeadLettersRequest.afresh. Only for REPLAY_DEAD_LETTERS.
 	Afresh bool `protobuf:"varint,19,opt,name=afresh,proto3" json:"afresh,omitempty"`
+	// See ReplayDeadLettersRequest.keep_journal. Only for REPLAY_DEAD_LETTERS.
+	KeepJournal bool `protobuf:"varint,20,opt,name=keep_journal,json=keepJournal,proto3" json:"keep_journal,omitempty"`
 	// This field and the following fields are output only.
 	State BulkState `protobuf:"varint,10,opt,name=state,proto3,enum=raftsched.v1.BulkState" json:"state,omitempty"`
 	// The number of items that were changed, and the number that could not be changed.
@@ -309,6 +311,13 @@ func (x *BulkAction) GetKeepProgress() bool {
 func (x *BulkAction) GetAfresh() bool {
 	if x != nil {
 		return x.Afresh
+	}
+	return false
+}
+
+func (x *BulkAction) GetKeepJournal() bool {
+	if x != nil {
+		return x.KeepJournal
 	}
 	return false
 }
@@ -1193,7 +1202,7 @@ var File_raftsched_v1_bulk_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_bulk_proto_rawDesc = "" +
 	"\n" +
-	"\x17raftsched/v1/bulk.proto\x12\fraftsched.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/audit.proto\x1a\x1craftsched/v1/execution.proto\x1a\x16raftsched/v1/job.proto\"\xfb\x05\n" +
+	"\x17raftsched/v1/bulk.proto\x12\fraftsched.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/audit.proto\x1a\x1craftsched/v1/execution.proto\x1a\x16raftsched/v1/job.proto\"\x9e\x06\n" +
 	"\n" +
 	"BulkAction\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12*\n" +
@@ -1208,7 +1217,8 @@ const file_raftsched_v1_bulk_proto_rawDesc = "" +
 	"\bexpected\x18\b \x01(\x04R\bexpected\x120\n" +
 	"\bdue_jobs\x18\t \x01(\v2\x15.raftsched.v1.DueJobsR\adueJobs\x12#\n" +
 	"\rkeep_progress\x18\x12 \x01(\bR\fkeepProgress\x12\x16\n" +
-	"\x06afresh\x18\x13 \x01(\bR\x06afresh\x12-\n" +
+	"\x06afresh\x18\x13 \x01(\bR\x06afresh\x12!\n" +
+	"\fkeep_journal\x18\x14 \x01(\bR\vkeepJournal\x12-\n" +
 	"\x05state\x18\n" +
 	" \x01(\x0e2\x17.raftsched.v1.BulkStateR\x05state\x12\x18\n" +
 	"\achanged\x18\v \x01(\x04R\achanged\x12\x18\n" +

@@ -156,7 +156,7 @@ const (
 	// A step has raised an error, or a wait has ended with a newly failed child.
 	JournalOutcome_JOURNAL_OUTCOME_FAILED    JournalOutcome = 3
 	JournalOutcome_JOURNAL_OUTCOME_TIMED_OUT JournalOutcome = 4
-	// A step has taken effect, but its result could not be stored. A replay makes it DONE, with the value null.
+	// A step has taken effect, but its result could not be stored. A replay must forget it.
 	JournalOutcome_JOURNAL_OUTCOME_RESULT_LOST JournalOutcome = 5
 )
 
@@ -1858,8 +1858,10 @@ type PreviewReplayRequest struct {
 	// A dead letter that is neither replayed nor discarded.
 	ExecutionId uint64 `protobuf:"varint,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	// See ReplayDeadLettersRequest.from_entry. Empty for a plain replay.
-	FromEntry     string       `protobuf:"bytes,2,opt,name=from_entry,json=fromEntry,proto3" json:"from_entry,omitempty"`
-	Read          *ReadOptions `protobuf:"bytes,3,opt,name=read,proto3" json:"read,omitempty"`
+	FromEntry string       `protobuf:"bytes,2,opt,name=from_entry,json=fromEntry,proto3" json:"from_entry,omitempty"`
+	Read      *ReadOptions `protobuf:"bytes,3,opt,name=read,proto3" json:"read,omitempty"`
+	// Previews a replay that starts afresh, from the first 5,000 entries. A new run would repeat the same steps.
+	Afresh        bool `protobuf:"varint,4,opt,name=afresh,proto3" json:"afresh,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1915,18 +1917,33 @@ func (x *PreviewReplayRequest) GetRead() *ReadOptions {
 	return nil
 }
 
+func (x *PreviewReplayRequest) GetAfresh() bool {
+	if x != nil {
+		return x.Afresh
+	}
+	return false
+}
+
 type PreviewReplayResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// With `from_entry`: the names of the forgotten steps that have taken effect, in order. They can run again.
+	// The names of the forgotten steps that have taken effect, in order. They can run again.
 	FinishedSteps    []string `protobuf:"bytes,1,rep,name=finished_steps,json=finishedSteps,proto3" json:"finished_steps,omitempty"`
 	ForgottenEntries uint32   `protobuf:"varint,2,opt,name=forgotten_entries,json=forgottenEntries,proto3" json:"forgotten_entries,omitempty"`
-	// The signal that must be sent again after the replay; empty if there is none.
+	// The first of `forgotten_signals`; empty if there is none.
 	ForgottenSignal string `protobuf:"bytes,3,opt,name=forgotten_signal,json=forgottenSignal,proto3" json:"forgotten_signal,omitempty"`
 	// Says why this replay may not help, for example because it would only repeat a stored error. Usually empty.
 	Warning string `protobuf:"bytes,4,opt,name=warning,proto3" json:"warning,omitempty"`
 	// With the warning of a plain replay: a `from_entry` that avoids the problem; empty if there is none.
 	SuggestedEntry string `protobuf:"bytes,5,opt,name=suggested_entry,json=suggestedEntry,proto3" json:"suggested_entry,omitempty"`
 	Index          uint64 `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`
+	// The signals that forgotten waits have returned. They must be sent again after the replay.
+	ForgottenSignals []string `protobuf:"bytes,7,rep,name=forgotten_signals,json=forgottenSignals,proto3" json:"forgotten_signals,omitempty"`
+	// The number of further signals that are forgotten, because they were sent for the old payload.
+	OutdatedSignals uint32 `protobuf:"varint,8,opt,name=outdated_signals,json=outdatedSignals,proto3" json:"outdated_signals,omitempty"`
+	// This replay would be refused, and `warning` says why.
+	IsRefused bool `protobuf:"varint,9,opt,name=is_refused,json=isRefused,proto3" json:"is_refused,omitempty"`
+	// With `is_refused`: the replay would be accepted with ReplayDeadLettersRequest.keep_journal.
+	CanKeepJournal bool `protobuf:"varint,10,opt,name=can_keep_journal,json=canKeepJournal,proto3" json:"can_keep_journal,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2001,6 +2018,34 @@ func (x *PreviewReplayResponse) GetIndex() uint64 {
 		return x.Index
 	}
 	return 0
+}
+
+func (x *PreviewReplayResponse) GetForgottenSignals() []string {
+	if x != nil {
+		return x.ForgottenSignals
+	}
+	return nil
+}
+
+func (x *PreviewReplayResponse) GetOutdatedSignals() uint32 {
+	if x != nil {
+		return x.OutdatedSignals
+	}
+	return 0
+}
+
+func (x *PreviewReplayResponse) GetIsRefused() bool {
+	if x != nil {
+		return x.IsRefused
+	}
+	return false
+}
+
+func (x *PreviewReplayResponse) GetCanKeepJournal() bool {
+	if x != nil {
+		return x.CanKeepJournal
+	}
+	return false
 }
 
 type AmendJournalRequest struct {
@@ -2316,19 +2361,26 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\aentries\x18\x01 \x03(\v2\x1a.raftsched.v1.JournalEntryR\aentries\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x126\n" +
 	"\asummary\x18\x03 \x01(\v2\x1c.raftsched.v1.JournalSummaryR\asummary\x12\x14\n" +
-	"\x05index\x18\x04 \x01(\x04R\x05index\"\x87\x01\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\"\x9f\x01\n" +
 	"\x14PreviewReplayRequest\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x1d\n" +
 	"\n" +
 	"from_entry\x18\x02 \x01(\tR\tfromEntry\x12-\n" +
-	"\x04read\x18\x03 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xef\x01\n" +
+	"\x04read\x18\x03 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\x12\x16\n" +
+	"\x06afresh\x18\x04 \x01(\bR\x06afresh\"\x90\x03\n" +
 	"\x15PreviewReplayResponse\x12%\n" +
 	"\x0efinished_steps\x18\x01 \x03(\tR\rfinishedSteps\x12+\n" +
 	"\x11forgotten_entries\x18\x02 \x01(\rR\x10forgottenEntries\x12)\n" +
 	"\x10forgotten_signal\x18\x03 \x01(\tR\x0fforgottenSignal\x12\x18\n" +
 	"\awarning\x18\x04 \x01(\tR\awarning\x12'\n" +
 	"\x0fsuggested_entry\x18\x05 \x01(\tR\x0esuggestedEntry\x12\x14\n" +
-	"\x05index\x18\x06 \x01(\x04R\x05index\"\xf2\x01\n" +
+	"\x05index\x18\x06 \x01(\x04R\x05index\x12+\n" +
+	"\x11forgotten_signals\x18\a \x03(\tR\x10forgottenSignals\x12)\n" +
+	"\x10outdated_signals\x18\b \x01(\rR\x0foutdatedSignals\x12\x1d\n" +
+	"\n" +
+	"is_refused\x18\t \x01(\bR\tisRefused\x12(\n" +
+	"\x10can_keep_journal\x18\n" +
+	" \x01(\bR\x0ecanKeepJournal\"\xf2\x01\n" +
 	"\x13AmendJournalRequest\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x14\n" +

@@ -53,7 +53,7 @@ type ChildServiceClient interface {
 	// Records what only the worker can know about a run.
 	AmendJournal(ctx context.Context, in *AmendJournalRequest, opts ...grpc.CallOption) (*AmendJournalResponse, error)
 	// Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
-	// where the journal rules that replay out.
+	// where the journal rules out `from_entry`.
 	PreviewReplay(ctx context.Context, in *PreviewReplayRequest, opts ...grpc.CallOption) (*PreviewReplayResponse, error)
 }
 
@@ -169,7 +169,7 @@ type ChildServiceServer interface {
 	// Records what only the worker can know about a run.
 	AmendJournal(context.Context, *AmendJournalRequest) (*AmendJournalResponse, error)
 	// Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
-	// where the journal rules that replay out.
+	// where the journal rules out `from_entry`.
 	PreviewReplay(context.Context, *PreviewReplayRequest) (*PreviewReplayResponse, error)
 	mustEmbedUnimplementedChildServiceServer()
 }

@@ -2533,19 +2533,23 @@ type ReplayDeadLettersRequest struct {
 	// Starts each new execution with the last progress of its dead letter. It has no effect on a dead letter that was
 	// replayed before.
 	KeepProgress bool `protobuf:"varint,3,opt,name=keep_progress,json=keepProgress,proto3" json:"keep_progress,omitempty"`
-	// Starts each new execution with an empty journal, and cancels the unfinished children of its dead letter. A replay
-	// with a changed payload always does so. Excludes keep_progress.
+	// Starts each new execution with an empty journal, cancels the unfinished children of its dead letter, and forgets the
+	// signals that its waits have returned. Excludes keep_progress and keep_journal.
 	Afresh bool `protobuf:"varint,4,opt,name=afresh,proto3" json:"afresh,omitempty"`
 	// Begins the replay at a step or a wait, by forgetting that entry of the journal and all later ones. It is a step's
 	// name, the name of a signal that a wait is for, or "@" and the entry's position. A name means the newest such step
 	// or wait, and a step that was tried several times begins with its first try.
 	//
-	// The signal that this wait has returned is forgotten too, so it can be sent again; all other signals stay. The
-	// replay is refused if it would forget a spawn, a cancel of children, or more than 5,000 entries or 64 MiB.
-	// ChildService.PreviewReplay lists the finished steps that would run again.
+	// The signals that the forgotten waits have returned are forgotten too, and must be sent again. The replay is refused
+	// if it would forget a spawn, a cancel of children, or more than 5,000 entries or 64 MiB, or if it would keep a step
+	// whose result was lost. ChildService.PreviewReplay lists the finished steps that would run again.
 	//
-	// It takes one execution, excludes keep_progress and afresh.
-	FromEntry     string `protobuf:"bytes,5,opt,name=from_entry,json=fromEntry,proto3" json:"from_entry,omitempty"`
+	// It takes one execution, and excludes keep_progress, afresh and keep_journal.
+	FromEntry string `protobuf:"bytes,5,opt,name=from_entry,json=fromEntry,proto3" json:"from_entry,omitempty"`
+	// Continues each journal even if the job's payload has changed. After such a change, a dead letter with a journal
+	// needs this field, from_entry or afresh. Its replay cannot keep a wait that has returned a signal, and forgets all
+	// signals that were sent for the old payload.
+	KeepJournal   bool `protobuf:"varint,6,opt,name=keep_journal,json=keepJournal,proto3" json:"keep_journal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2613,6 +2617,13 @@ func (x *ReplayDeadLettersRequest) GetFromEntry() string {
 		return x.FromEntry
 	}
 	return ""
+}
+
+func (x *ReplayDeadLettersRequest) GetKeepJournal() bool {
+	if x != nil {
+		return x.KeepJournal
+	}
+	return false
 }
 
 type ReplayDeadLettersResponse struct {
@@ -4188,7 +4199,7 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x128\n" +
 	"\bprogress\x18\x04 \x01(\v2\x1c.raftsched.v1.SearchProgressR\bprogress\x123\n" +
-	"\x06totals\x18\x05 \x01(\v2\x1b.raftsched.v1.FailureTotalsR\x06totals\"\xce\x01\n" +
+	"\x06totals\x18\x05 \x01(\v2\x1b.raftsched.v1.FailureTotalsR\x06totals\"\xf1\x01\n" +
 	"\x18ReplayDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\x04R\fexecutionIds\x12\"\n" +
 	"\n" +
@@ -4196,7 +4207,8 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\rkeep_progress\x18\x03 \x01(\bR\fkeepProgress\x12\x16\n" +
 	"\x06afresh\x18\x04 \x01(\bR\x06afresh\x12\x1d\n" +
 	"\n" +
-	"from_entry\x18\x05 \x01(\tR\tfromEntryB\r\n" +
+	"from_entry\x18\x05 \x01(\tR\tfromEntry\x12!\n" +
+	"\fkeep_journal\x18\x06 \x01(\bR\vkeepJournalB\r\n" +
 	"\v_request_id\"]\n" +
 	"\x19ReplayDeadLettersResponse\x12*\n" +
 	"\x11new_execution_ids\x18\x01 \x03(\x04R\x0fnewExecutionIds\x12\x14\n" +

@@ -28,45 +28,45 @@ from raftsched.v1 import execution_pb2 as raftsched_dot_v1_dot_execution__pb2
 from raftsched.v1 import job_pb2 as raftsched_dot_v1_dot_job__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17raftsched/v1/bulk.proto\x12\x0craftsched.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/audit.proto\x1a\x1craftsched/v1/execution.proto\x1a\x16raftsched/v1/job.proto\"\xd7\x04\n\nBulkAction\x12\n\n\x02id\x18\x01 \x01(\x04\x12$\n\x04kind\x18\x02 \x01(\x0e\x32\x16.raftsched.v1.BulkKind\x12\'\n\x04jobs\x18\x03 \x01(\x0b\x32\x17.raftsched.v1.JobFilterH\x00\x12\x33\n\nexecutions\x18\x04 \x01(\x0b\x32\x1d.raftsched.v1.ExecutionFilterH\x00\x12\x0b\n\x03\x61ll\x18\x05 \x01(\x08\x12\x0c\n\x04note\x18\x06 \x01(\t\x12\x16\n\tnewest_id\x18\x07 \x01(\x04H\x01\x88\x01\x01\x12\x10\n\x08\x65xpected\x18\x08 \x01(\x04\x12\'\n\x08\x64ue_jobs\x18\t \x01(\x0b\x32\x15.raftsched.v1.DueJobs\x12\x15\n\rkeep_progress\x18\x12 \x01(\x08\x12\x0e\n\x06\x61\x66resh\x18\x13 \x01(\x08\x12&\n\x05state\x18\n \x01(\x0e\x32\x17.raftsched.v1.BulkState\x12\x0f\n\x07\x63hanged\x18\x0b \x01(\x04\x12\x0f\n\x07refused\x18\x0c \x01(\x04\x12+\n\x08refusals\x18\r \x03(\x0b\x32\x19.raftsched.v1.BulkRefusal\x12\x10\n\x08progress\x18\x0e \x01(\x01\x12$\n\x06\x63\x61ller\x18\x0f \x01(\x0b\x32\x14.raftsched.v1.Caller\x12/\n\x0b\x63reate_time\x18\x10 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12,\n\x08\x65nd_time\x18\x11 \x01(\x0b\x32\x1a.google.protobuf.TimestampB\x08\n\x06\x66ilterB\x0c\n\n_newest_id\"b\n\x07\x44ueJobs\x12\x14\n\x0c\x66irst_job_id\x18\x01 \x01(\x04\x12\x13\n\x0blast_job_id\x18\x02 \x01(\x04\x12,\n\x08\x64ue_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\":\n\x0b\x42ulkRefusal\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x0f\n\x07message\x18\x03 \x01(\t\"\x81\x01\n\x18PreviewBulkActionRequest\x12(\n\x06\x61\x63tion\x18\x01 \x01(\x0b\x32\x18.raftsched.v1.BulkAction\x12\x12\n\npage_token\x18\x02 \x01(\t\x12\'\n\x04read\x18\x03 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"\x8e\x02\n\x19PreviewBulkActionResponse\x12\r\n\x05\x63ount\x18\x01 \x01(\x04\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\x12\x11\n\tnewest_id\x18\x04 \x01(\x04\x12\x13\n\x0b\x65xample_ids\x18\x05 \x03(\x04\x12\'\n\x08\x64ue_jobs\x18\x06 \x01(\x0b\x32\x15.raftsched.v1.DueJobs\x12(\n\x07matches\x18\x07 \x03(\x0b\x32\x17.raftsched.v1.BulkMatch\x12.\n\x08progress\x18\x08 \x01(\x0b\x32\x1c.raftsched.v1.SearchProgress\x12\x0f\n\x07\x63ounted\x18\t \x01(\t\"(\n\tBulkMatch\x12\x0c\n\x04text\x18\x01 \x01(\t\x12\r\n\x05\x63ount\x18\x02 \x01(\x04\"|\n\x17\x43reateBulkActionRequest\x12(\n\x06\x61\x63tion\x18\x01 \x01(\x0b\x32\x18.raftsched.v1.BulkAction\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x12\x0f\n\x07\x63ounted\x18\x03 \x03(\tB\r\n\x0b_request_id\"S\n\x18\x43reateBulkActionResponse\x12(\n\x06\x61\x63tion\x18\x01 \x01(\x0b\x32\x18.raftsched.v1.BulkAction\x12\r\n\x05index\x18\x02 \x01(\x04\"K\n\x14GetBulkActionRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12\'\n\x04read\x18\x02 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"P\n\x15GetBulkActionResponse\x12(\n\x06\x61\x63tion\x18\x01 \x01(\x0b\x32\x18.raftsched.v1.BulkAction\x12\r\n\x05index\x18\x02 \x01(\x04\"h\n\x16ListBulkActionsRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\x12\'\n\x04read\x18\x03 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"l\n\x17ListBulkActionsResponse\x12)\n\x07\x61\x63tions\x18\x01 \x03(\x0b\x32\x18.raftsched.v1.BulkAction\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\"M\n\x17\x43\x61ncelBulkActionRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"S\n\x18\x43\x61ncelBulkActionResponse\x12(\n\x06\x61\x63tion\x18\x01 \x01(\x0b\x32\x18.raftsched.v1.BulkAction\x12\r\n\x05index\x18\x02 \x01(\x04*\xf8\x01\n\x08\x42ulkKind\x12\x19\n\x15\x42ULK_KIND_UNSPECIFIED\x10\x00\x12!\n\x1d\x42ULK_KIND_REPLAY_DEAD_LETTERS\x10\x01\x12\"\n\x1e\x42ULK_KIND_DISCARD_DEAD_LETTERS\x10\x02\x12\x1f\n\x1b\x42ULK_KIND_CANCEL_EXECUTIONS\x10\x03\x12\x18\n\x14\x42ULK_KIND_PAUSE_JOBS\x10\x04\x12\x19\n\x15\x42ULK_KIND_RESUME_JOBS\x10\x05\x12\x19\n\x15\x42ULK_KIND_CANCEL_JOBS\x10\x06\x12\x19\n\x15\x42ULK_KIND_DELETE_JOBS\x10\x07*n\n\tBulkState\x12\x1a\n\x16\x42ULK_STATE_UNSPECIFIED\x10\x00\x12\x16\n\x12\x42ULK_STATE_RUNNING\x10\x01\x12\x13\n\x0f\x42ULK_STATE_DONE\x10\x02\x12\x18\n\x14\x42ULK_STATE_CANCELLED\x10\x03\x32\xf3\x03\n\x0b\x42ulkService\x12\x64\n\x11PreviewBulkAction\x12&.raftsched.v1.PreviewBulkActionRequest\x1a\'.raftsched.v1.PreviewBulkActionResponse\x12\x61\n\x10\x43reateBulkAction\x12%.raftsched.v1.CreateBulkActionRequest\x1a&.raftsched.v1.CreateBulkActionResponse\x12X\n\rGetBulkAction\x12\".raftsched.v1.GetBulkActionRequest\x1a#.raftsched.v1.GetBulkActionResponse\x12^\n\x0fListBulkActions\x12$.raftsched.v1.ListBulkActionsRequest\x1a%.raftsched.v1.ListBulkActionsResponse\x12\x61\n\x10\x43\x61ncelBulkAction\x12%.raftsched.v1.CancelBulkActionRequest\x1a&.raftsched.v1.CancelBulkActionResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17raftsched/v1/bulk.proto\x12\x0craftsched.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/audit.proto\x1a\x1craftsched/v1/execution.proto\x1a\x16raftsched/v1/job.proto\"\xed\x04\n\nBulkAction\x12\n\n\x02id\x18\x01 \x01(\x04\x12$\n\x04kind\x18\x02 \x01(\x0e\x32\x16.raftsched.v1.BulkKind\x12\'\n\x04jobs\x18\x03 \x01(\x0b\x32\x17.raftsched.v1.JobFilterH\x00\x12\x33\n\nexecutions\x18\x04 \x01(\x0b\x32\x1d.raftsched.v1.ExecutionFilterH\x00\x12\x0b\n\x03\x61ll\x18\x05 \x01(\x08\x12\x0c\n\x04note\x18\x06 \x01(\t\x12\x16\n\tnewest_id\x18\x07 \x01(\x04H\x01\x88\x01\x01\x12\x10\n\x08\x65xpected\x18\x08 \x01(\x04\x12\'\n\x08\x64ue_jobs\x18\t \x01(\x0b\x32\x15.raftsched.v1.DueJobs\x12\x15\n\rkeep_progress\x18\x12 \x01(\x08\x12\x0e\n\x06\x61\x66resh\x18\x13 \x01(\x08\x12\x14\n\x0ckeep_journal\x18\x14 \x01(\x08\x12&\n\x05state\x18\n \x01(\x0e\x32\x17.raftsched.v1.BulkState\x12\x0f\n\x07\x63hanged\x18\x0b \x01(\x04\x12\x0f\n\x07refused\x18\x0c \x01(\x04\x12+\n\x08refusals\x18\r \x03(\x0b\x32\x19.raftsched.v1.BulkRefusal\x12\x10\n\x08progress\x18\x0e \x01(\x01\x12$\n\x06\x63\x61ller\x18\x0f \x01(\x0b\x32\x14.raftsched.v1.Caller\x12/\n\x0b\x63reate_time\x18\x10 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12,\n\x08\x65nd_time\x18\x11 \x01(\x0b\x32\x1a.google.protobuf.TimestampB\x08\n\x06\x66ilterB\x0c\n\n_newest_id\"b\n\x07\x44ueJobs\x12\x14\n\x0c\x66irst_job_id\x18\x01 \x01(\x04\x12\x13\n\x0blast_job_id\x18\x02 \x01(\x04\x12,\n\x08\x64ue_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\":\n\x0b\x42ulkRefusal\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x0f\n\x07message\x18\x03 \x01(\t\"\x81\x01\n\x18PreviewBulkActionRequest\x12(\n\x06\x61\x63tion\x18\x01 \x01(\x0b\x32\x18.raftsched.v1.BulkAction\x12\x12\n\npage_token\x18\x02 \x01(\t\x12\'\n\x04read\x18\x03 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"\x8e\x02\n\x19PreviewBulkActionResponse\x12\r\n\x05\x63ount\x18\x01 \x01(\x04\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\x12\x11\n\tnewest_id\x18\x04 \x01(\x04\x12\x13\n\x0b\x65xample_ids\x18\x05 \x03(\x04\x12\'\n\x08\x64ue_jobs\x18\x06 \x01(\x0b\x32\x15.raftsched.v1.DueJobs\x12(\n\x07matches\x18\x07 \x03(\x0b\x32\x17.raftsched.v1.BulkMatch\x12.\n\x08progress\x18\x08 \x01(\x0b\x32\x1c.raftsched.v1.SearchProgress\x12\x0f\n\x07\x63ounted\x18\t \x01(\t\"(\n\tBulkMatch\x12\x0c\n\x04text\x18\x01 \x01(\t\x12\r\n\x05\x63ount\x18\x02 \x01(\x04\"|\n\x17\x43reateBulkActionRequest\x12(\n\x06\x61\x63tion\x18\x01 \x01(\x0b\x32\x18.raftsched.v1.BulkAction\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x12\x0f\n\x07\x63ounted\x18\x03 \x03(\tB\r\n\x0b_request_id\"S\n\x18\x43reateBulkActionResponse\x12(\n\x06\x61\x63tion\x18\x01 \x01(\x0b\x32\x18.raftsched.v1.BulkAction\x12\r\n\x05index\x18\x02 \x01(\x04\"K\n\x14GetBulkActionRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12\'\n\x04read\x18\x02 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"P\n\x15GetBulkActionResponse\x12(\n\x06\x61\x63tion\x18\x01 \x01(\x0b\x32\x18.raftsched.v1.BulkAction\x12\r\n\x05index\x18\x02 \x01(\x04\"h\n\x16ListBulkActionsRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\x12\'\n\x04read\x18\x03 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"l\n\x17ListBulkActionsResponse\x12)\n\x07\x61\x63tions\x18\x01 \x03(\x0b\x32\x18.raftsched.v1.BulkAction\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\"M\n\x17\x43\x61ncelBulkActionRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"S\n\x18\x43\x61ncelBulkActionResponse\x12(\n\x06\x61\x63tion\x18\x01 \x01(\x0b\x32\x18.raftsched.v1.BulkAction\x12\r\n\x05index\x18\x02 \x01(\x04*\xf8\x01\n\x08\x42ulkKind\x12\x19\n\x15\x42ULK_KIND_UNSPECIFIED\x10\x00\x12!\n\x1d\x42ULK_KIND_REPLAY_DEAD_LETTERS\x10\x01\x12\"\n\x1e\x42ULK_KIND_DISCARD_DEAD_LETTERS\x10\x02\x12\x1f\n\x1b\x42ULK_KIND_CANCEL_EXECUTIONS\x10\x03\x12\x18\n\x14\x42ULK_KIND_PAUSE_JOBS\x10\x04\x12\x19\n\x15\x42ULK_KIND_RESUME_JOBS\x10\x05\x12\x19\n\x15\x42ULK_KIND_CANCEL_JOBS\x10\x06\x12\x19\n\x15\x42ULK_KIND_DELETE_JOBS\x10\x07*n\n\tBulkState\x12\x1a\n\x16\x42ULK_STATE_UNSPECIFIED\x10\x00\x12\x16\n\x12\x42ULK_STATE_RUNNING\x10\x01\x12\x13\n\x0f\x42ULK_STATE_DONE\x10\x02\x12\x18\n\x14\x42ULK_STATE_CANCELLED\x10\x03\x32\xf3\x03\n\x0b\x42ulkService\x12\x64\n\x11PreviewBulkAction\x12&.raftsched.v1.PreviewBulkActionRequest\x1a\'.raftsched.v1.PreviewBulkActionResponse\x12\x61\n\x10\x43reateBulkAction\x12%.raftsched.v1.CreateBulkActionRequest\x1a&.raftsched.v1.CreateBulkActionResponse\x12X\n\rGetBulkAction\x12\".raftsched.v1.GetBulkActionRequest\x1a#.raftsched.v1.GetBulkActionResponse\x12^\n\x0fListBulkActions\x12$.raftsched.v1.ListBulkActionsRequest\x1a%.raftsched.v1.ListBulkActionsResponse\x12\x61\n\x10\x43\x61ncelBulkAction\x12%.raftsched.v1.CancelBulkActionRequest\x1a&.raftsched.v1.CancelBulkActionResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftsched.v1.bulk_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_BULKKIND']._serialized_start=2114
-  _globals['_BULKKIND']._serialized_end=2362
-  _globals['_BULKSTATE']._serialized_start=2364
-  _globals['_BULKSTATE']._serialized_end=2474
+  _globals['_BULKKIND']._serialized_start=2136
+  _globals['_BULKKIND']._serialized_end=2384
+  _globals['_BULKSTATE']._serialized_start=2386
+  _globals['_BULKSTATE']._serialized_end=2496
   _globals['_BULKACTION']._serialized_start=155
-  _globals['_BULKACTION']._serialized_end=754
-  _globals['_DUEJOBS']._serialized_start=756
-  _globals['_DUEJOBS']._serialized_end=854
-  _globals['_BULKREFUSAL']._serialized_start=856
-  _globals['_BULKREFUSAL']._serialized_end=914
-  _globals['_PREVIEWBULKACTIONREQUEST']._serialized_start=917
-  _globals['_PREVIEWBULKACTIONREQUEST']._serialized_end=1046
-  _globals['_PREVIEWBULKACTIONRESPONSE']._serialized_start=1049
-  _globals['_PREVIEWBULKACTIONRESPONSE']._serialized_end=1319
-  _globals['_BULKMATCH']._serialized_start=1321
-  _globals['_BULKMATCH']._serialized_end=1361
-  _globals['_CREATEBULKACTIONREQUEST']._serialized_start=1363
-  _globals['_CREATEBULKACTIONREQUEST']._serialized_end=1487
-  _globals['_CREATEBULKACTIONRESPONSE']._serialized_start=1489
-  _globals['_CREATEBULKACTIONRESPONSE']._serialized_end=1572
-  _globals['_GETBULKACTIONREQUEST']._serialized_start=1574
-  _globals['_GETBULKACTIONREQUEST']._serialized_end=1649
-  _globals['_GETBULKACTIONRESPONSE']._serialized_start=1651
-  _globals['_GETBULKACTIONRESPONSE']._serialized_end=1731
-  _globals['_LISTBULKACTIONSREQUEST']._serialized_start=1733
-  _globals['_LISTBULKACTIONSREQUEST']._serialized_end=1837
-  _globals['_LISTBULKACTIONSRESPONSE']._serialized_start=1839
-  _globals['_LISTBULKACTIONSRESPONSE']._serialized_end=1947
-  _globals['_CANCELBULKACTIONREQUEST']._serialized_start=1949
-  _globals['_CANCELBULKACTIONREQUEST']._serialized_end=2026
-  _globals['_CANCELBULKACTIONRESPONSE']._serialized_start=2028
-  _globals['_CANCELBULKACTIONRESPONSE']._serialized_end=2111
-  _globals['_BULKSERVICE']._serialized_start=2477
-  _globals['_BULKSERVICE']._serialized_end=2976
+  _globals['_BULKACTION']._serialized_end=776
+  _globals['_DUEJOBS']._serialized_start=778
+  _globals['_DUEJOBS']._serialized_end=876
+  _globals['_BULKREFUSAL']._serialized_start=878
+  _globals['_BULKREFUSAL']._serialized_end=936
+  _globals['_PREVIEWBULKACTIONREQUEST']._serialized_start=939
+  _globals['_PREVIEWBULKACTIONREQUEST']._serialized_end=1068
+  _globals['_PREVIEWBULKACTIONRESPONSE']._serialized_start=1071
+  _globals['_PREVIEWBULKACTIONRESPONSE']._serialized_end=1341
+  _globals['_BULKMATCH']._serialized_start=1343
+  _globals['_BULKMATCH']._serialized_end=1383
+  _globals['_CREATEBULKACTIONREQUEST']._serialized_start=1385
+  _globals['_CREATEBULKACTIONREQUEST']._serialized_end=1509
+  _globals['_CREATEBULKACTIONRESPONSE']._serialized_start=1511
+  _globals['_CREATEBULKACTIONRESPONSE']._serialized_end=1594
+  _globals['_GETBULKACTIONREQUEST']._serialized_start=1596
+  _globals['_GETBULKACTIONREQUEST']._serialized_end=1671
+  _globals['_GETBULKACTIONRESPONSE']._serialized_start=1673
+  _globals['_GETBULKACTIONRESPONSE']._serialized_end=1753
+  _globals['_LISTBULKACTIONSREQUEST']._serialized_start=1755
+  _globals['_LISTBULKACTIONSREQUEST']._serialized_end=1859
+  _globals['_LISTBULKACTIONSRESPONSE']._serialized_start=1861
+  _globals['_LISTBULKACTIONSRESPONSE']._serialized_end=1969
+  _globals['_CANCELBULKACTIONREQUEST']._serialized_start=1971
+  _globals['_CANCELBULKACTIONREQUEST']._serialized_end=2048
+  _globals['_CANCELBULKACTIONRESPONSE']._serialized_start=2050
+  _globals['_CANCELBULKACTIONRESPONSE']._serialized_end=2133
+  _globals['_BULKSERVICE']._serialized_start=2499
+  _globals['_BULKSERVICE']._serialized_end=2998
 # @@protoc_insertion_point(module_scope)

@@ -41,7 +41,7 @@ BULK_STATE_DONE: BulkState
 BULK_STATE_CANCELLED: BulkState
 
 class BulkAction(_message.Message):
-    __slots__ = ("id", "kind", "jobs", "executions", "all", "note", "newest_id", "expected", "due_jobs", "keep_progress", "afresh", "state", "changed", "refused", "refusals", "progress", "caller", "create_time", "end_time")
+    __slots__ = ("id", "kind", "jobs", "executions", "all", "note", "newest_id", "expected", "due_jobs", "keep_progress", "afresh", "keep_journal", "state", "changed", "refused", "refusals", "progress", "caller", "create_time", "end_time")
     ID_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     JOBS_FIELD_NUMBER: _ClassVar[int]
@@ -53,6 +53,7 @@ class BulkAction(_message.Message):
     DUE_JOBS_FIELD_NUMBER: _ClassVar[int]
     KEEP_PROGRESS_FIELD_NUMBER: _ClassVar[int]
     AFRESH_FIELD_NUMBER: _ClassVar[int]
+    KEEP_JOURNAL_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     CHANGED_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FIELD_NUMBER: _ClassVar[int]
@@ -72,6 +73,7 @@ class BulkAction(_message.Message):
     due_jobs: DueJobs
     keep_progress: bool
     afresh: bool
+    keep_journal: bool
     state: BulkState
     changed: int
     refused: int
@@ -80,7 +82,7 @@ class BulkAction(_message.Message):
     caller: _audit_pb2.Caller
     create_time: _timestamp_pb2.Timestamp
     end_time: _timestamp_pb2.Timestamp
-    def __init__(self, id: _Optional[int] = ..., kind: _Optional[_Union[BulkKind, str]] = ..., jobs: _Optional[_Union[_job_pb2.JobFilter, _Mapping]] = ..., executions: _Optional[_Union[_execution_pb2.ExecutionFilter, _Mapping]] = ..., all: bool = ..., note: _Optional[str] = ..., newest_id: _Optional[int] = ..., expected: _Optional[int] = ..., due_jobs: _Optional[_Union[DueJobs, _Mapping]] = ..., keep_progress: bool = ..., afresh: bool = ..., state: _Optional[_Union[BulkState, str]] = ..., changed: _Optional[int] = ..., refused: _Optional[int] = ..., refusals: _Optional[_Iterable[_Union[BulkRefusal, _Mapping]]] = ..., progress: _Optional[float] = ..., caller: _Optional[_Union[_audit_pb2.Caller, _Mapping]] = ..., create_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., kind: _Optional[_Union[BulkKind, str]] = ..., jobs: _Optional[_Union[_job_pb2.JobFilter, _Mapping]] = ..., executions: _Optional[_Union[_execution_pb2.ExecutionFilter, _Mapping]] = ..., all: bool = ..., note: _Optional[str] = ..., newest_id: _Optional[int] = ..., expected: _Optional[int] = ..., due_jobs: _Optional[_Union[DueJobs, _Mapping]] = ..., keep_progress: bool = ..., afresh: bool = ..., keep_journal: bool = ..., state: _Optional[_Union[BulkState, str]] = ..., changed: _Optional[int] = ..., refused: _Optional[int] = ..., refusals: _Optional[_Iterable[_Union[BulkRefusal, _Mapping]]] = ..., progress: _Optional[float] = ..., caller: _Optional[_Union[_audit_pb2.Caller, _Mapping]] = ..., create_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class DueJobs(_message.Message):
     __slots__ = ("first_job_id", "last_job_id", "due_time")

@@ -22,6 +22,7 @@ COMMENTS = {
     'raftsched.v1.BulkAction.due_jobs': "The due jobs whose unfired runs are cancelled too. Only for CANCEL_EXECUTIONS. Pass the preview's value together with newest_id. If only newest_id is set, no such run is cancelled. If neither field is set, the action selects the jobs that are due when it starts.",
     'raftsched.v1.BulkAction.keep_progress': 'Starts each new execution with the last progress of its dead letter. Only for REPLAY_DEAD_LETTERS.',
     'raftsched.v1.BulkAction.afresh': 'See ReplayDeadLettersRequest.afresh. Only for REPLAY_DEAD_LETTERS.',
+    'raftsched.v1.BulkAction.keep_journal': 'See ReplayDeadLettersRequest.keep_journal. Only for REPLAY_DEAD_LETTERS.',
     'raftsched.v1.BulkAction.state': 'This field and the following fields are output only.',
     'raftsched.v1.BulkAction.changed': 'The number of items that were changed, and the number that could not be changed.',
     'raftsched.v1.BulkAction.refusals': 'The first 20 refusals.',

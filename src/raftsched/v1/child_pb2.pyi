@@ -358,30 +358,40 @@ class GetJournalResponse(_message.Message):
     def __init__(self, entries: _Optional[_Iterable[_Union[JournalEntry, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., summary: _Optional[_Union[_execution_pb2.JournalSummary, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class PreviewReplayRequest(_message.Message):
-    __slots__ = ("execution_id", "from_entry", "read")
+    __slots__ = ("execution_id", "from_entry", "read", "afresh")
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     FROM_ENTRY_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
+    AFRESH_FIELD_NUMBER: _ClassVar[int]
     execution_id: int
     from_entry: str
     read: _job_pb2.ReadOptions
-    def __init__(self, execution_id: _Optional[int] = ..., from_entry: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+    afresh: bool
+    def __init__(self, execution_id: _Optional[int] = ..., from_entry: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., afresh: bool = ...) -> None: ...
 
 class PreviewReplayResponse(_message.Message):
-    __slots__ = ("finished_steps", "forgotten_entries", "forgotten_signal", "warning", "suggested_entry", "index")
+    __slots__ = ("finished_steps", "forgotten_entries", "forgotten_signal", "warning", "suggested_entry", "index", "forgotten_signals", "outdated_signals", "is_refused", "can_keep_journal")
     FINISHED_STEPS_FIELD_NUMBER: _ClassVar[int]
     FORGOTTEN_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     FORGOTTEN_SIGNAL_FIELD_NUMBER: _ClassVar[int]
     WARNING_FIELD_NUMBER: _ClassVar[int]
     SUGGESTED_ENTRY_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    FORGOTTEN_SIGNALS_FIELD_NUMBER: _ClassVar[int]
+    OUTDATED_SIGNALS_FIELD_NUMBER: _ClassVar[int]
+    IS_REFUSED_FIELD_NUMBER: _ClassVar[int]
+    CAN_KEEP_JOURNAL_FIELD_NUMBER: _ClassVar[int]
     finished_steps: _containers.RepeatedScalarFieldContainer[str]
     forgotten_entries: int
     forgotten_signal: str
     warning: str
     suggested_entry: str
     index: int
-    def __init__(self, finished_steps: _Optional[_Iterable[str]] = ..., forgotten_entries: _Optional[int] = ..., forgotten_signal: _Optional[str] = ..., warning: _Optional[str] = ..., suggested_entry: _Optional[str] = ..., index: _Optional[int] = ...) -> None: ...
+    forgotten_signals: _containers.RepeatedScalarFieldContainer[str]
+    outdated_signals: int
+    is_refused: bool
+    can_keep_journal: bool
+    def __init__(self, finished_steps: _Optional[_Iterable[str]] = ..., forgotten_entries: _Optional[int] = ..., forgotten_signal: _Optional[str] = ..., warning: _Optional[str] = ..., suggested_entry: _Optional[str] = ..., index: _Optional[int] = ..., forgotten_signals: _Optional[_Iterable[str]] = ..., outdated_signals: _Optional[int] = ..., is_refused: bool = ..., can_keep_journal: bool = ...) -> None: ...
 
 class AmendJournalRequest(_message.Message):
     __slots__ = ("execution_id", "token", "patch", "warning", "unhandled_steps", "unhandled_spawns", "concurrent")

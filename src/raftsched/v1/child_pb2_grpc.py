@@ -136,7 +136,7 @@ class ChildServiceServicer(object):
 
     def PreviewReplay(self, request, context):
         """Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
-        where the journal rules that replay out.
+        where the journal rules out `from_entry`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

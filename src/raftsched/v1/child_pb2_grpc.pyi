@@ -55,7 +55,7 @@ class ChildServiceStub:
     """Records what only the worker can know about a run."""
     PreviewReplay: _grpc.UnaryUnaryMultiCallable[_child_pb2.PreviewReplayRequest, _child_pb2.PreviewReplayResponse]
     """Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
-    where the journal rules that replay out.
+    where the journal rules out `from_entry`.
     """
 
 @_typing.type_check_only
@@ -85,7 +85,7 @@ class ChildServiceAsyncStub(ChildServiceStub):
     """Records what only the worker can know about a run."""
     PreviewReplay: _aio.UnaryUnaryMultiCallable[_child_pb2.PreviewReplayRequest, _child_pb2.PreviewReplayResponse]  # type: ignore[assignment]
     """Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
-    where the journal rules that replay out.
+    where the journal rules out `from_entry`.
     """
 
 class ChildServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -160,7 +160,7 @@ class ChildServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_child_pb2.PreviewReplayResponse, _abc.Awaitable[_child_pb2.PreviewReplayResponse]]:
         """Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
-        where the journal rules that replay out.
+        where the journal rules out `from_entry`.
         """
 
 def add_ChildServiceServicer_to_server(servicer: ChildServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

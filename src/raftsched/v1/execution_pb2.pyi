@@ -517,18 +517,20 @@ class ListFailureGroupsResponse(_message.Message):
     def __init__(self, groups: _Optional[_Iterable[_Union[FailureGroup, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., progress: _Optional[_Union[_job_pb2.SearchProgress, _Mapping]] = ..., totals: _Optional[_Union[FailureTotals, _Mapping]] = ...) -> None: ...
 
 class ReplayDeadLettersRequest(_message.Message):
-    __slots__ = ("execution_ids", "request_id", "keep_progress", "afresh", "from_entry")
+    __slots__ = ("execution_ids", "request_id", "keep_progress", "afresh", "from_entry", "keep_journal")
     EXECUTION_IDS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     KEEP_PROGRESS_FIELD_NUMBER: _ClassVar[int]
     AFRESH_FIELD_NUMBER: _ClassVar[int]
     FROM_ENTRY_FIELD_NUMBER: _ClassVar[int]
+    KEEP_JOURNAL_FIELD_NUMBER: _ClassVar[int]
     execution_ids: _containers.RepeatedScalarFieldContainer[int]
     request_id: str
     keep_progress: bool
     afresh: bool
     from_entry: str
-    def __init__(self, execution_ids: _Optional[_Iterable[int]] = ..., request_id: _Optional[str] = ..., keep_progress: bool = ..., afresh: bool = ..., from_entry: _Optional[str] = ...) -> None: ...
+    keep_journal: bool
+    def __init__(self, execution_ids: _Optional[_Iterable[int]] = ..., request_id: _Optional[str] = ..., keep_progress: bool = ..., afresh: bool = ..., from_entry: _Optional[str] = ..., keep_journal: bool = ...) -> None: ...
 
 class ReplayDeadLettersResponse(_message.Message):
     __slots__ = ("new_execution_ids", "index")

@@ -75,7 +75,8 @@ def _reschedule(reschedule: command_pb2.RescheduleJob, _store: Store) -> AuditRe
 def _dead_letters(named: command_pb2.ReplayDeadLetters | command_pb2.DiscardDeadLetters, _store: Store) -> AuditRecord:
     how = named if isinstance(named, command_pb2.ReplayDeadLetters) else command_pb2.ReplayDeadLetters()
     executions = list(id_columns.unpack_ids(named.executions))
-    return AuditRecord(changes=arguments(executions=executions, afresh=how.afresh, from_entry=how.from_entry))
+    choice = arguments(afresh=how.afresh, from_entry=how.from_entry, keep_journal=how.keep_journal)
+    return AuditRecord(changes=arguments(executions=executions) + choice)
 
 
 def _retry(retry: command_pb2.RetryNow, _store: Store) -> AuditRecord:

@@ -43,6 +43,8 @@ from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.store import keys, rows
 from raftsched.store.cursors import keys_with_prefix
 from raftsched.store.environment import View
+from raftsched.store.executions import replay_choices
+from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import counted_items
 from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, execution_pb2, job_pb2
 
@@ -62,7 +64,7 @@ _LEASED = "an execution of the job was leased to a worker"
 _REFUSED_BECAUSE = {
     bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS: (
         "its job or an ancestor is cancelled, its job key has a newer job, its parent has handled the failure, "
-        "or it was discarded meanwhile"
+        "its journal needed a choice, or it was discarded meanwhile"
     ),
     bulk_pb2.BULK_KIND_PAUSE_JOBS: "no run of the job was left to pause",
     bulk_pb2.BULK_KIND_RESUME_JOBS: "the job had ended meanwhile",
@@ -133,6 +135,8 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         check_request_id(key)
         create = command_pb2.CreateBulkAction(key=_scoped_key(key, context), fingerprint=_fingerprint(action))
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
+        if action.keep_journal:
+            levels.require(levels.CHOSEN_REPLAYS, self._core.machine.level, field="action.keep_journal")
         if request.counted:
             levels.require(levels.COUNTED_ITEMS, self._core.machine.level, field="counted")
             create.counted = await asyncio.to_thread(_checked_lines, request)
@@ -275,8 +279,16 @@ def _counted(view: View, action: bulk_pb2.BulkAction, position: int) -> Iterator
 def _message(view: View, number: int) -> bulk_pb2.BulkAction:
     action = bulk_actions.with_progress(bulk_actions.get_action(view, number))
     for refusal in action.refusals:
-        refusal.message = _REFUSED_BECAUSE.get(action.kind, "its state had changed meanwhile")
+        usual = _REFUSED_BECAUSE.get(action.kind, "its state had changed meanwhile")
+        refusal.message = _missing_choice(view, action, refusal.id) or usual
     return action
+
+
+def _missing_choice(view: View, action: bulk_pb2.BulkAction, execution: int) -> str:
+    is_replay = action.kind == bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS
+    if not is_replay or (row := ExecutionReader(view).get(keys.pack_id(execution))) is None:
+        return ""
+    return replay_choices.refusal(view, execution, row, keep_journal=action.keep_journal, afresh=action.afresh)
 
 
 def _checked(given: bulk_pb2.BulkAction) -> bulk_pb2.BulkAction:
@@ -304,11 +316,11 @@ def _checked(given: bulk_pb2.BulkAction) -> bulk_pb2.BulkAction:
     check_text(action.note, limits.PAUSE_NOTE_MAX_LENGTH, "action.note")
     if action.note and action.kind != bulk_pb2.BULK_KIND_PAUSE_JOBS:
         raise InvalidField("is only for PAUSE_JOBS", field="action.note")
-    for option in ("keep_progress", "afresh"):
+    for option in ("keep_progress", "afresh", "keep_journal"):
         if getattr(action, option) and action.kind != bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS:
             raise InvalidField("is only for REPLAY_DEAD_LETTERS", field=f"action.{option}")
-    if action.afresh and action.keep_progress:
-        raise InvalidField("cannot be combined with keep_progress", field="action.afresh")
+    if action.afresh and (action.keep_progress or action.keep_journal):
+        raise InvalidField("cannot be combined with keep_progress or keep_journal", field="action.afresh")
     return action
 
 

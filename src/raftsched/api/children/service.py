@@ -108,9 +108,11 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
         self, request: child_pb2.PreviewReplayRequest, context: RpcContext
     ) -> child_pb2.PreviewReplayResponse:
         check_id(request.execution_id, "execution_id")
+        if request.afresh and request.from_entry:
+            raise InvalidField("excludes afresh: a replay begins in one place", field="from_entry")
 
         def read(view: View) -> child_pb2.PreviewReplayResponse:
-            preview = preview_replay(view, request.execution_id, request.from_entry)
+            preview = preview_replay(view, request.execution_id, request.from_entry, afresh=request.afresh)
             preview.index = view.state().applied_index
             return preview
 

@@ -30,6 +30,7 @@ from raftsched.api.search.search_page import execution_progress
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.inputs.validate import check_id, check_request_id, timestamp_ms
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound
 from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
 from raftsched.state.queries.executions import (
@@ -256,14 +257,18 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         self, request: execution_pb2.ReplayDeadLettersRequest, context: RpcContext
     ) -> execution_pb2.ReplayDeadLettersResponse:
         ids = _dead_letter_ids(request)
-        if request.afresh and request.keep_progress:
-            raise InvalidField("excludes keep_progress: a replay either continues or starts afresh", field="afresh")
+        for kept in ("keep_progress", "keep_journal"):
+            if request.afresh and getattr(request, kept):
+                raise InvalidField(f"excludes {kept}: a replay either continues or starts afresh", field="afresh")
+        if request.keep_journal:
+            levels.require(levels.CHOSEN_REPLAYS, self._gate.core.machine.level, field="keep_journal")
         if request.from_entry:
             _check_from_entry(request)
         replay = command_pb2.ReplayDeadLetters(
             executions=id_columns.pack_ids(ids),
             keep_progress=request.keep_progress,
             afresh=request.afresh,
+            keep_journal=request.keep_journal,
             from_entry=request.from_entry,
         )
         command = command_pb2.Command(replay_dead_letters=replay)
@@ -289,8 +294,9 @@ def _checked_key(request: execution_pb2.RetryExecutionRequest | execution_pb2.Re
 
 
 def _check_from_entry(request: execution_pb2.ReplayDeadLettersRequest) -> None:
-    if request.afresh or request.keep_progress:
-        raise InvalidField("excludes afresh and keep_progress: a replay begins in one place", field="from_entry")
+    if request.afresh or request.keep_progress or request.keep_journal:
+        problem = "excludes afresh, keep_progress and keep_journal: a replay begins in one place"
+        raise InvalidField(problem, field="from_entry")
     if len(request.execution_ids) > 1:
         raise InvalidField("takes one execution; replay each dead letter with a call of its own", field="from_entry")
     if len(request.from_entry) > _FROM_ENTRY_MAX_LENGTH:

@@ -7,7 +7,7 @@ from raftsched.internal.v1.journal_pb2 import StoredJournal
 from raftsched.model.phrases import NOT_UNDONE
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord
-from raftsched.state.queries.replay_preview import NEW_PAYLOAD, has_new_payload, preview_plain_replay
+from raftsched.state.queries.replay_preview import preview_plain_replay
 from raftsched.store.executions import families, journals, signal_rows
 from raftsched.v1.child_pb2 import JOURNAL_OUTCOME_TIMED_OUT, JournalEntry, PreviewReplayResponse
 from raftsched.v1.explain_pb2 import Explanation
@@ -61,15 +61,16 @@ def flow_advice(ctx: ExplainContext, record: ExecutionRecord, error_class: str) 
     The rules that this describes are in state/rules/children/replaying.py.
     """
     journal, replay = journals.of_execution(ctx.view, record.id), f"dead-letter replay {record.id}"
-    if journal and has_new_payload(ctx.view, record, journal):
-        return NEW_PAYLOAD, replay
+    preview = preview_plain_replay(ctx.view, record, journal) if journal else PreviewReplayResponse()
+    if preview.is_refused:
+        choice = f"--from {quote(preview.suggested_entry)}" if preview.suggested_entry else "--afresh --dry-run"
+        return preview.warning, f"{replay} {'--continue' if preview.can_keep_journal else choice}"
     if error_class == _MISMATCH_CLASS:
         remedy = (
             "the handler took another path than in its earlier runs; roll its code back, guard the change with "
             f"`patched`, or put what varies into a step, and then replay it. Or {_AFRESH}"
         )
         return remedy, f"execution journal {record.id}"
-    preview = preview_plain_replay(ctx.view, record, journal) if journal else PreviewReplayResponse()
     if preview.warning:
         return _advice_on_start(record.id, preview)
     if record.children and record.children.failed:
@@ -100,6 +101,7 @@ def _advice_on_children(ctx: ExplainContext, record: ExecutionRecord, journal: S
     tree = f"execution tree {record.id} --failed"
     if any(spawn.failed and not spawn.cancelled and spawn.failed > handled_failures(spawn) for spawn in spawns):
         remedy = "see which children failed and fix the cause; replaying this parent also replays their dead letters"
-        return f"{remedy}, but no child that was cancelled or discarded, or whose failure it has handled", tree
+        remedy += ", but no child that was cancelled or discarded, or whose failure it has handled"
+        return f"{remedy}. First replay by its id any child with a changed payload or a lost result", tree
     remedy = "fix the cause and replay it; its failed children stay failed, because it has cancelled or handled them"
     return f"{remedy}. Or {_AFRESH}", f"execution journal {record.id}" if record.journal else tree

@@ -36,7 +36,7 @@ from raftsched.model.phrases import counted
 SHORT_WAIT_S = 2.0
 
 # The options of a command that its bulk action takes too.
-_ACTION_SETTINGS = ("note", "keep_progress", "afresh")
+_ACTION_SETTINGS = ("note", "keep_progress", "afresh", "keep_journal")
 _REVERSIBLE = (BulkKind.PAUSE_JOBS, BulkKind.RESUME_JOBS)
 _EXACT_ADVICE = "--arg NAME=VALUE matches one value exactly."
 _FILTERS = {"job": job_filter_options, "execution": execution_filter_options, "dead letter": dead_letter_filter_options}
@@ -107,6 +107,8 @@ def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> C
                 raise click.UsageError("--dry-run goes with a filter or --all")
             if named.get("afresh") and named.get("keep_progress"):
                 raise click.UsageError("give either --afresh or --keep-progress")
+            if named.get("afresh") and named.get("keep_journal"):
+                raise click.UsageError("give either --afresh or --continue")
             if is_named or is_listed:
                 offered = {"namespace": namespace, **asdict(mode)}
                 function(connection, **named, **{name: value for name, value in offered.items() if name in taken})

@@ -1,6 +1,7 @@
 """`raftsched dead-letter replay` and `discard`. A dead letter is an execution that has failed permanently."""
 
 from collections.abc import Sequence
+from dataclasses import asdict
 from typing import Any
 
 import click
@@ -29,6 +30,7 @@ def dead_letter() -> None:
 @dead_letter.command("replay", epilog=EXIT_CODES_HELP)
 @click.argument("execution_ids", type=WholeNumber(1), nargs=-1)
 @click.option("--keep-progress", is_flag=True, help="Continue from the last progress of each dead letter.")
+@click.option("--continue", "keep_journal", is_flag=True, help="Skip finished steps, although the payload has changed.")
 @click.option("--afresh", is_flag=True, help="Start over: run all steps and children again, even finished ones.")
 @click.option(
     "--from",
@@ -45,6 +47,7 @@ def replay(
     request_id: str | None,
     wait: bool,
     keep_progress: bool,
+    keep_journal: bool,
     afresh: bool,
     from_entry: str | None,
     dry_run: bool,
@@ -55,14 +58,14 @@ def replay(
     Each dead letter gets a new execution at once, with a full set of attempts. Repeating the command starts nothing
     twice.
 
-    A flow, which is a handler with steps, children or waits, can continue or start over. By default, it continues where
-    it failed: it repeats no finished step, and no failure that it has handled. With --afresh, or after a change of the
-    payload, it starts over: all steps run again, and its unfinished children are cancelled. It keeps the signals that
-    it has received, so it does not wait for an approval again.
+    A flow, a handler with steps, children or waits, continues where it failed: it repeats no finished step, and
+    no failure that it has handled. With --afresh, it starts over: all steps run again, and its unfinished children are
+    cancelled. With --from, one flow goes back to an earlier step or wait, and forgets what it has done from there on.
+    The command then first lists the finished steps that can run again, and asks for confirmation. A forgotten wait
+    needs its signal again. With ids, --dry-run only shows all this.
 
-    With --from, one flow goes back to an earlier step or wait, and forgets what it has done from there on. The command
-    first lists the finished steps that can run again, and asks for confirmation. Going back to a wait also forgets the
-    signal which that wait has returned, so send it again afterwards. With ids, --dry-run only shows all this.
+    After a change of its payload, a flow needs --continue, --from or --afresh, and cannot keep a wait that has returned
+    a signal. A flow whose step has lost its result needs --from or --afresh.
 
     Dead letters of cancelled jobs cannot be replayed. With --all, the command lists them, replays the others and exits
     with 1. It does the same if a dead letter's job key has had a newer job, or its parent has handled the failure.
@@ -82,32 +85,26 @@ def replay(
       raftsched dead-letter replay --like 1201
       raftsched dead-letter replay --handler mail.send --since 12h --yes --wait
     """
-    if from_entry is not None and (not from_entry or len(execution_ids) > 1 or afresh or keep_progress):
-        raise click.UsageError("--from takes a step of one dead letter, and excludes --afresh and --keep-progress")
-    if dry_run and afresh:
-        raise click.UsageError("--afresh repeats every step, so --dry-run has nothing to show")
+    if from_entry is not None and (not from_entry or len(execution_ids) > 1 or afresh or keep_progress or keep_journal):
+        raise click.UsageError(
+            "--from takes a step of one dead letter, and excludes --afresh, --continue and --keep-progress"
+        )
+    choice = replay_previews.Choice(from_entry or "", afresh, keep_journal)
     refused: dict[int, str] = {}
     with connection.client() as client:
         if dry_run:
-            replay_previews.print_dry_run(connection, client, execution_ids, from_entry or "")
+            replay_previews.print_dry_run(connection, client, execution_ids, choice)
             return
         if not execution_ids:
             dead_letters = [one.execution for one in client.dead_letters(namespace=namespace, linearizable=True)]
-            if not afresh:
-                replay_previews.warn(client, [one.id for one in dead_letters if one.journal])
-            pairs, refused = _replay_each(client, dead_letters, keep_progress=keep_progress, afresh=afresh)
+            replay_previews.warn(client, [one.id for one in dead_letters if one.journal], choice)
+            pairs, refused = _replay_each(client, dead_letters, choice, keep_progress=keep_progress)
         else:
             if from_entry:
                 replay_previews.confirm(connection, client, execution_ids[0], from_entry, yes=yes)
-            elif not afresh:
-                replay_previews.warn(client, execution_ids)
-            replays = client.replay(
-                execution_ids,
-                keep_progress=keep_progress,
-                afresh=afresh,
-                from_entry=from_entry or "",
-                request_id=request_id,
-            )
+            else:
+                replay_previews.warn(client, execution_ids, choice)
+            replays = client.replay(execution_ids, keep_progress=keep_progress, request_id=request_id, **asdict(choice))
             pairs = list(zip(execution_ids, replays, strict=True))
     document: dict[str, Any] = {"replayed": [{"execution_id": before, "replayed_as": after} for before, after in pairs]}
     if refused:
@@ -126,7 +123,7 @@ def replay(
 
 
 def _replay_each(
-    client: SyncClient, dead_letters: Sequence[Execution], *, keep_progress: bool, afresh: bool
+    client: SyncClient, dead_letters: Sequence[Execution], choice: replay_previews.Choice, *, keep_progress: bool
 ) -> tuple[list[tuple[int, int]], dict[int, str]]:
     """Replays dead letters in batches. Returns the (old id, new id) pairs, and the reason for each refused id.
 
@@ -140,7 +137,7 @@ def _replay_each(
     while waiting:
         batch = waiting[:BATCH_REPLAYS]
         try:
-            pairs += zip(batch, client.replay(batch, keep_progress=keep_progress, afresh=afresh), strict=True)
+            pairs += zip(batch, client.replay(batch, keep_progress=keep_progress, **asdict(choice)), strict=True)
             waiting = waiting[len(batch) :]
         except RaftschedError as error:
             number = int(error.metadata.get("execution", "0"))

@@ -1,7 +1,7 @@
 """Shows what `raftsched dead-letter replay` would do with a journal, before it does it."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, dataclass, replace
 from shlex import quote
 
 import click
@@ -9,13 +9,22 @@ import click
 from raftsched.cli.connection import Connection
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.printing.output import print_json
-from raftsched.client import ExecutionNotFound, NotDeadLetter, ReplayPreview, SyncClient
+from raftsched.client import ExecutionNotFound, NodeTooOld, NotDeadLetter, ReplayPreview, SyncClient
 from raftsched.common.escapes import escape_controls
 from raftsched.model.phrases import NOT_UNDONE, counted
 
 
-def print_dry_run(connection: Connection, client: SyncClient, execution_ids: Sequence[int], from_entry: str) -> None:
-    previews = {number: client.preview_replay(number, from_entry=from_entry) for number in execution_ids}
+@dataclass(frozen=True, slots=True)
+class Choice:
+    """What the operator has chosen to do with a journal, as the arguments of `Client.replay`."""
+
+    from_entry: str
+    afresh: bool
+    keep_journal: bool
+
+
+def print_dry_run(connection: Connection, client: SyncClient, execution_ids: Sequence[int], choice: Choice) -> None:
+    previews = {number: _preview(client, number, choice) for number in execution_ids}
     if connection.as_json:
         print_json({"previews": [{"execution_id": number, **asdict(one)} for number, one in previews.items()]})
         return
@@ -23,16 +32,23 @@ def print_dry_run(connection: Connection, client: SyncClient, execution_ids: Seq
         click.echo(_text(number, preview) or f"would replay {number}, and repeat no finished step")
 
 
-def warn(client: SyncClient, execution_ids: Sequence[int]) -> None:
-    """Prints a warning for each dead letter whose plain replay may not help."""
+def warn(client: SyncClient, execution_ids: Sequence[int], choice: Choice) -> None:
+    """Prints a warning for each dead letter whose replay may not help, or forgets signals."""
     for number in execution_ids:
         try:
-            preview = client.preview_replay(number)
-        except (ExecutionNotFound, NotDeadLetter):
-            # The replay reports that itself, or returns the id of the earlier replay.
+            preview = _preview(client, number, choice)
+        except (ExecutionNotFound, NotDeadLetter, NodeTooOld):
+            # The replay reports that itself, returns the id of the earlier replay, or forgets no signal.
             continue
-        if preview.warning:
+        if not preview.is_refused and (preview.warning or preview.forgotten_signals or preview.outdated_signals):
             click.echo(_text(number, preview, is_replayed=True), err=True)
+
+
+def _preview(client: SyncClient, execution_id: int, choice: Choice) -> ReplayPreview:
+    preview = client.preview_replay(execution_id, from_entry=choice.from_entry, afresh=choice.afresh)
+    if choice.keep_journal and preview.can_keep_journal:
+        return replace(preview, is_refused=False, warning="")
+    return preview
 
 
 def confirm(connection: Connection, client: SyncClient, execution_id: int, from_entry: str, *, yes: bool) -> None:
@@ -69,10 +85,13 @@ def _lines(execution_id: int, preview: ReplayPreview, *, is_replayed: bool) -> I
     if entries := preview.forgotten_entries:
         forgets = f"The replay forgets {entries:,} {'entry' if entries == 1 else 'entries'} of the journal"
         yield f"{forgets}." if preview.finished_steps else f"{forgets}, and no finished step."
-    if preview.forgotten_signal:
-        yield f'It also forgets the signal "{preview.forgotten_signal}", so send that again after the replay.'
+    for name in preview.forgotten_signals or filter(None, [preview.forgotten_signal]):
+        yield f'It also forgets the signal "{name}", so send that again after the replay.'
+    if preview.outdated_signals and not preview.is_refused:
+        signals = counted(preview.outdated_signals, "signal")
+        yield f"The replay of {execution_id} forgets {signals} for the old payload. Send again what still applies."
     if preview.warning:
-        yield f"warning: dead letter {execution_id}: {preview.warning}"
+        yield f"{'refused' if preview.is_refused else 'warning'}: dead letter {execution_id}: {preview.warning}"
     if preview.suggested_entry:
         advice = "If the replay fails too, replay that" if is_replayed else "To make that call again, replay it"
         yield f"{advice} with --from {quote(preview.suggested_entry)}"

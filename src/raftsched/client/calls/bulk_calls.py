@@ -77,6 +77,7 @@ class BulkCalls(ClientPart):
         note: str = "",
         keep_progress: bool = False,
         afresh: bool = False,
+        keep_journal: bool = False,
         request_id: str | None = None,
         **where: Any,
     ) -> BulkAction:
@@ -94,9 +95,12 @@ class BulkCalls(ClientPart):
             note: For PAUSE_JOBS, the note to set on the paused jobs.
             keep_progress: For REPLAY_DEAD_LETTERS, starts each replay with the last progress of its dead letter.
             afresh: For REPLAY_DEAD_LETTERS, starts each replay with an empty journal; see `replay`.
+            keep_journal: For REPLAY_DEAD_LETTERS, continues the flows whose payload has changed; see `replay`.
             where: The keywords of JobFilter or ExecutionFilter, depending on `kind`. An empty value is rejected.
         """
-        action = self._bulk_action(kind, where, all=all, note=note, keep_progress=keep_progress, afresh=afresh)
+        action = self._bulk_action(
+            kind, where, all=all, note=note, keep_progress=keep_progress, afresh=afresh, keep_journal=keep_journal
+        )
         if preview is not None:
             require(preview, BulkPreview, "preview")
             action.newest_id, action.expected = preview.newest_id, preview.count

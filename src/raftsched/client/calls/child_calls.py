@@ -58,13 +58,13 @@ class ChildCalls(ClientPart):
         pages = self._pages(lambda stubs: stubs.children.GetJournal, request, linearizable)
         return self._items(pages, lambda page: map(journal_entry_value, page.entries))
 
-    async def preview_replay(self, execution_id: int, *, from_entry: str = "") -> ReplayPreview:
+    async def preview_replay(self, execution_id: int, *, from_entry: str = "", afresh: bool = False) -> ReplayPreview:
         """Says what `replay` would do with this dead letter's journal, and changes nothing.
 
-        With `from_entry`, it lists the finished steps that would run again. Without, it warns if the replay would only
-        repeat a stored error, or go on with None. Raises ExecutionNotFound, NotDeadLetter and InvalidField.
+        With `from_entry` or `afresh`, it lists the finished steps that would run again. Without, it warns if the replay
+        would be refused, or only repeat a stored error. Raises ExecutionNotFound, NotDeadLetter and InvalidField.
         """
-        request = build(child_pb2.PreviewReplayRequest, execution_id=execution_id, from_entry=from_entry)
+        request = build(child_pb2.PreviewReplayRequest, execution_id=execution_id, from_entry=from_entry, afresh=afresh)
         request.read.CopyFrom(self._read(linearizable=True))
         return from_message(ReplayPreview, await self._call(lambda stubs: stubs.children.PreviewReplay, request))
 

@@ -116,20 +116,24 @@ class ExecutionCalls(ClientPart):
         keep_progress: bool = False,
         afresh: bool = False,
         from_entry: str = "",
+        keep_journal: bool = False,
         request_id: str | None = None,
     ) -> Sequence[int]:
         """Starts a new execution for each of these dead letters, and returns the new ids in the same order.
 
         With `keep_progress`, each starts with the last progress of its dead letter.
 
-        A replay continues its dead letter's journal, unless the payload has changed. With `afresh`, it always starts
-        with an empty journal, so all steps and spawns happen again, and the dead letter's unfinished children are
-        cancelled. That excludes `keep_progress`.
+        A replay continues its dead letter's journal. With `afresh`, its journal is empty, so all steps and spawns
+        happen again, and the dead letter's unfinished children are cancelled. That excludes the other options.
 
         With `from_entry`, the replay of one dead letter begins at a step or a wait. It is a step's name, the signal of
         a wait, or a position such as "@3". The replay forgets that entry and all later ones, so finished steps may run
-        again: `preview_replay` lists them. It also forgets the signal which that wait has returned. Raises InvalidField
-        if it would forget a spawn. That excludes `keep_progress` and `afresh`.
+        again: `preview_replay` lists them. Raises InvalidField if it would forget a spawn. That excludes the other
+        options. With either option, the signals of forgotten waits must be sent again.
+
+        After a change of the payload, a flow's replay is refused without `afresh`, `from_entry` or `keep_journal`,
+        which continues after the finished steps. It cannot keep a wait that has returned a signal. No replay can keep a
+        step whose result was lost.
 
         The ids are sent in batches of up to 1,000. Repeating the call returns the same new ids. Raises NotDeadLetter
         and ExecutionNotFound.
@@ -146,6 +150,7 @@ class ExecutionCalls(ClientPart):
                 keep_progress=keep_progress,
                 afresh=afresh,
                 from_entry=from_entry,
+                keep_journal=keep_journal,
                 request_id=f"{key}/{first // BATCH_REPLAYS}",
             )
             with counted_from(first):

@@ -24,8 +24,7 @@ class JournalOutcome(StrEnum):
 
     * PENDING: A step or a wait has begun, and has no outcome. A step stays so if its worker dies.
     * FAILED: A step has raised an error, or a wait has ended with a newly failed child.
-    * RESULT_LOST: A step has taken effect, but its result could not be stored. A replay makes it DONE, with the value
-      null.
+    * RESULT_LOST: A step has taken effect, but its result could not be stored. A replay must forget it.
     """
 
     __module__ = "raftsched.client.types.journals"

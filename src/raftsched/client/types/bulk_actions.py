@@ -77,6 +77,8 @@ class BulkAction:
     keep_progress: bool = False
     # Whether each replay starts with an empty journal.
     afresh: bool = False
+    # Whether each replay continues its journal even after a change of the payload.
+    keep_journal: bool = False
 
 
 def bulk_action_value(action: bulk_pb2.BulkAction) -> BulkAction:

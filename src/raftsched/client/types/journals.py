@@ -56,15 +56,22 @@ class JournalEntry:
 class ReplayPreview:
     """What the replay of a dead letter would do with its journal; see `Client.preview_replay`."""
 
-    # With `from_entry`: the names of the forgotten steps that have taken effect, in order. They can run again.
+    # The names of the forgotten steps that have taken effect, in order. They can run again.
     finished_steps: tuple[str, ...]
     forgotten_entries: int
-    # The signal that must be sent again after the replay, or "".
+    # The first of `forgotten_signals`, or "".
     forgotten_signal: str
     # Why this replay may not help, for example because it would only repeat a stored error; or "".
     warning: str
     # With the warning of a plain replay: a `from_entry` that avoids the problem, or "".
     suggested_entry: str
+    # The signals that forgotten waits have returned. They must be sent again after the replay.
+    forgotten_signals: tuple[str, ...] = ()
+    # The number of further signals that are forgotten, because they were sent for the old payload.
+    outdated_signals: int = 0
+    # Whether this replay would be refused, for the reason in `warning`, and whether `keep_journal` would help.
+    is_refused: bool = False
+    can_keep_journal: bool = False
 
 
 def journal_entry_value(entry: child_pb2.JournalEntry) -> JournalEntry:

@@ -733,16 +733,18 @@ class CancelJob(_message.Message):
     def __init__(self, job: _Optional[int] = ..., dropped: _Optional[_Iterable[_Union[LeasedBlock, _Mapping]]] = ..., by_name: bool = ...) -> None: ...
 
 class ReplayDeadLetters(_message.Message):
-    __slots__ = ("executions", "keep_progress", "afresh", "from_entry")
+    __slots__ = ("executions", "keep_progress", "afresh", "from_entry", "keep_journal")
     EXECUTIONS_FIELD_NUMBER: _ClassVar[int]
     KEEP_PROGRESS_FIELD_NUMBER: _ClassVar[int]
     AFRESH_FIELD_NUMBER: _ClassVar[int]
     FROM_ENTRY_FIELD_NUMBER: _ClassVar[int]
+    KEEP_JOURNAL_FIELD_NUMBER: _ClassVar[int]
     executions: bytes
     keep_progress: bool
     afresh: bool
     from_entry: str
-    def __init__(self, executions: _Optional[bytes] = ..., keep_progress: bool = ..., afresh: bool = ..., from_entry: _Optional[str] = ...) -> None: ...
+    keep_journal: bool
+    def __init__(self, executions: _Optional[bytes] = ..., keep_progress: bool = ..., afresh: bool = ..., from_entry: _Optional[str] = ..., keep_journal: bool = ...) -> None: ...
 
 class DiscardDeadLetters(_message.Message):
     __slots__ = ("executions",)

@@ -251,7 +251,10 @@ def _change(
 
 def _replay(context: ApplyContext, action: bulk_pb2.BulkAction, execution: int) -> None:
     replay = command_pb2.ReplayDeadLetters(
-        executions=keys.pack_id(execution), keep_progress=action.keep_progress, afresh=action.afresh
+        executions=keys.pack_id(execution),
+        keep_progress=action.keep_progress,
+        afresh=action.afresh,
+        keep_journal=action.keep_journal,
     )
     execution_row = context.executions.get(replay.executions)
     if execution_row and (reason := superseded.reason(context.writer, context.executions, execution, execution_row)):

@@ -49,6 +49,10 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
     )
     for position, execution_key in enumerate(asked):
         _check(context, position, execution_key, found, job_rows)
+        if problem := replaying.refusal(
+            context, execution := keys.unpack_id(execution_key), found[execution_key], command
+        ):
+            raise IllegalTransition(problem, field=f"execution_ids[{position}]", execution=str(execution))
     _check_copies(found.values())
     outdated = _outdated_replays(context, asked, found)
     if command.from_entry and not any(found[asked[0]][rows.EXECUTION_REPLAYED_AS]):
@@ -61,7 +65,7 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
             continue
         replays[execution_key] = _start_replay(context, execution_key, found[execution_key], old, job_rows)
         replaying.on_replayed(
-            context, keys.unpack_id(execution_key), found[execution_key], replays[execution_key], afresh=command.afresh
+            context, keys.unpack_id(execution_key), found[execution_key], replays[execution_key], command
         )
         holders.on_replayed(context, old.job)
         # This comes after the families are updated, so that a replay does not wait for orphans that it takes over.

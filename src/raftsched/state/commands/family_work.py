@@ -16,7 +16,7 @@ from raftsched.state.commands.dead_letters import apply_replay_dead_letters
 from raftsched.state.commands.delete import delete_children
 from raftsched.state.commands.fire import fire_created
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.children import cancelling, orphans, spawning, waiting
+from raftsched.state.rules.children import cancelling, orphans, replaying, spawning, waiting
 from raftsched.state.rules.creation.checks import check_profiles
 from raftsched.state.rules.job_keys import holders
 from raftsched.state.rules.occurrences import deferral
@@ -158,14 +158,17 @@ def _dead_letters(context: ApplyContext, jobs: range) -> list[tuple[bytes, int]]
 
 
 def _replay_children(context: ApplyContext, jobs: range) -> None:
-    dead_letters = [
+    """A child whose replay needs a choice stays a dead letter, so its parent gets that failure again."""
+    plain = command_pb2.ReplayDeadLetters()
+    plain.executions = b"".join(
         key
         for key, job in _dead_letters(context, jobs)
         if not trees.journal_that_handled(context.writer, job)
         and not trees.refuses_replay(context.writer, context.executions, job, keys.unpack_id(key))
-    ]
-    if dead_letters:
-        apply_replay_dead_letters(context, command_pb2.ReplayDeadLetters(executions=b"".join(dead_letters)))
+        and not replaying.refusal(context, keys.unpack_id(key), context.executions.get_all([key])[0], plain)
+    )
+    if plain.executions:
+        apply_replay_dead_letters(context, plain)
 
 
 def _flag_superseded(context: ApplyContext, jobs: range) -> None:

@@ -1,18 +1,20 @@
 """Says what the replay of a dead letter would do with its journal; see state/rules/children/replaying.py."""
 
 import re
+from collections.abc import Collection, Iterator
+from itertools import islice
 
 from raftsched.internal.v1.journal_pb2 import StoredJournal
-from raftsched.model import sleeps
+from raftsched.model import levels, limits, sleeps
 from raftsched.model.errors import ExecutionNotFound, InvalidField, NotDeadLetter
 from raftsched.model.failure_groups import main_line
 from raftsched.model.retry import CHILD_FAILED_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, attempts_of, get_execution
 from raftsched.store import keys
-from raftsched.store.environment import View
-from raftsched.store.executions import journal_cuts, journals, signal_rows
-from raftsched.store.executions.replays import keeps_payload
+from raftsched.store.environment import View, level_of
+from raftsched.store.executions import journal_cuts, journals, replay_choices
+from raftsched.store.executions.families import hashed
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.v1.child_pb2 import (
     JOURNAL_ENTRY_TYPE_PATCH,
@@ -31,10 +33,9 @@ _FINISHED = (JOURNAL_OUTCOME_DONE, JOURNAL_OUTCOME_RESULT_LOST)
 # Error classes that point to a wrong value, and those that point to something other than the journal's contents.
 _WRONG_VALUE = re.compile(r"(Key|Index|Lookup|Attribute|Type|Value|Range|Validation|Decode|Zod)Error$|InvalidField$")
 _OTHER_CAUSE = re.compile(r"Connect|Timeout|OSError|^raftsched\.(?!.*(InvalidField|PermanentError)$)")
-NEW_PAYLOAD = "its job's payload has changed, so a replay starts afresh, and repeats all its steps and children"
 
 
-def preview_replay(view: View, execution: int, from_entry: str) -> PreviewReplayResponse:
+def preview_replay(view: View, execution: int, from_entry: str, *, afresh: bool = False) -> PreviewReplayResponse:
     """Raises ExecutionNotFound, NotDeadLetter or InvalidField."""
     if (record := get_execution(view, execution)) is None:
         raise ExecutionNotFound(field="execution_id", execution_id=str(execution))
@@ -43,71 +44,80 @@ def preview_replay(view: View, execution: int, from_entry: str) -> PreviewReplay
     if record.row.replayed_as:
         raise NotDeadLetter("was replayed or discarded already", field="execution_id", execution=str(execution))
     journal = journals.of_execution(view, execution)
-    if not from_entry:
-        return preview_plain_replay(view, record, journal) if journal else PreviewReplayResponse()
-    cut = journal_cuts.find(view, journal, from_entry, _next_digest(view, record, journal) if journal else b"")
-    assert journal is not None, "a dead letter without a journal has no cut"
-    entries = [stored.entry for stored in cut.forgotten]
-    lost = _lost_result(view, journal)
-    warnings = [_lost_warning(lost)] if lost and lost.position < entries[0].position else []
-    if kept := [*dict.fromkeys(one.signal for one in entries if one.signal not in ("", entries[0].signal))]:
-        warnings.append(_kept_signals_warning(kept))
-    return PreviewReplayResponse(
-        finished_steps=[
-            one.name for one in entries if one.type == JOURNAL_ENTRY_TYPE_STEP and one.outcome in _FINISHED
-        ],
-        forgotten_entries=len(entries),
-        forgotten_signal=cut.signal.name if cut.signal else "",
-        warning="; ".join(warnings),
-    )
+    if from_entry:
+        cut = journal_cuts.find(view, level_of(view), journal, _row_of(view, execution), from_entry)
+        return _forgetting([stored.entry for stored in cut.forgotten], cut.signals)
+    if journal is None:
+        return PreviewReplayResponse()
+    return _preview_afresh(view, journal) if afresh else preview_plain_replay(view, record, journal)
 
 
 def preview_plain_replay(view: View, record: ExecutionRecord, journal: StoredJournal) -> PreviewReplayResponse:
-    """Warns if a replay that continues the journal may not help, and suggests the entry at which to begin instead."""
-    if has_new_payload(view, record, journal):
-        return PreviewReplayResponse(warning=NEW_PAYLOAD)
+    """Says if a replay that continues the journal is refused or may not help, and suggests where to begin instead."""
+    if problem := replay_choices.refusal(view, record.id, _row_of(view, record.id)):
+        return _preview_refusal(view, journal, problem)
     if (found := _obstacle(view, record, journal)) is None:
         return PreviewReplayResponse()
     entry, warning = found
     return PreviewReplayResponse(warning=warning, suggested_entry=_name_to_begin_at(view, journal, entry))
 
 
-def has_new_payload(view: View, record: ExecutionRecord, journal: StoredJournal) -> bool:
-    """Whether a replay would get another payload than the journal's entries were made for."""
-    return bool(journal.length or record.children) and journal.payload_digest != _next_digest(view, record, journal)
+def _preview_refusal(view: View, journal: StoredJournal, problem: str) -> PreviewReplayResponse:
+    row = _row_of(view, journal.execution)
+    has_new_payload = replay_choices.has_new_payload(view, journal, row)
+    obstacles = [replay_choices.lost_result(view, journal)]
+    if has_new_payload:
+        obstacles.append(next((entry for entry in _first_entries(view, journal) if entry.signal), None))
+    start = min(filter(None, obstacles), key=lambda entry: entry.position, default=None)
+    preview = PreviewReplayResponse(suggested_entry=_name_to_begin_at(view, journal, start) if start else "")
+    if level_of(view) < levels.CHOSEN_REPLAYS:
+        effect = "starts over, and repeats all steps" if has_new_payload else "goes on with null for a lost result"
+        preview.warning = f"until the cluster's upgrade is complete, a plain replay {effect}"
+        return preview
+    preview.warning, preview.is_refused = problem, True
+    if not replay_choices.refusal(view, journal.execution, row, keep_journal=True):
+        preview.can_keep_journal = True
+        preview.outdated_signals = len(replay_choices.forgotten_signals(view, journal, row, ()))
+    return preview
 
 
-def _next_digest(view: View, record: ExecutionRecord, journal: StoredJournal) -> bytes:
-    """Returns the hash of the payload that a replay would get. A trigger's payload is kept."""
-    (execution_row,) = ExecutionReader(view).get_all([keys.pack_id(record.id)])
-    is_kept = keeps_payload(execution_row)
-    return journal.payload_digest if is_kept else signal_rows.job_digest(view, record.row.job)
+def _preview_afresh(view: View, journal: StoredJournal) -> PreviewReplayResponse:
+    row, signals, problem = _row_of(view, journal.execution), {}, ""
+    if level_of(view) >= levels.CHOSEN_REPLAYS:
+        signals = replay_choices.forgotten_signals(view, journal, row, replay_choices.received(view, journal))
+        problem = replay_choices.refusal(view, journal.execution, row, afresh=True)
+    preview = _forgetting([*_first_entries(view, journal)], signals)
+    preview.forgotten_entries, preview.warning, preview.is_refused = journal.length, problem, bool(problem)
+    return preview
 
 
-def _lost_result(view: View, journal: StoredJournal) -> JournalEntry | None:
-    failures = (stored.entry for stored in journals.unhandled(view, journal.id))
-    return next((entry for entry in failures if entry.outcome == JOURNAL_OUTCOME_RESULT_LOST), None)
-
-
-def _lost_warning(step: JournalEntry) -> str:
-    return (
-        f'the step "{step.name}" has taken effect, but its result could not be stored, so a replay skips it, and goes '
-        "on with None (null) as its result"
+def _forgetting(entries: list[JournalEntry], signals: Collection[bytes]) -> PreviewReplayResponse:
+    names = [*dict.fromkeys(one.signal for one in entries if one.signal and hashed(one.signal) in signals)]
+    return PreviewReplayResponse(
+        finished_steps=[
+            one.name for one in entries if one.type == JOURNAL_ENTRY_TYPE_STEP and one.outcome in _FINISHED
+        ],
+        forgotten_entries=len(entries),
+        forgotten_signal=names[0] if names else "",
+        forgotten_signals=names,
+        outdated_signals=len(signals) - len(names),
     )
 
 
-def _kept_signals_warning(names: list[str]) -> str:
-    signals = f"the signal{'s' if len(names) > 1 else ''} " + ", ".join(f'"{name}"' for name in names)
-    return (
-        f"the replay keeps {signals}, so a forgotten wait gets the old value again at once, even if the steps before "
-        "it now have other results"
-    )
+def _row_of(view: View, execution: int) -> bytes:
+    return ExecutionReader(view).get_all([keys.pack_id(execution)])[0]
+
+
+def _first_entries(view: View, journal: StoredJournal) -> Iterator[JournalEntry]:
+    size_bytes = 0
+    for stored in islice(journals.entries(view, journal.id), limits.REPLAY_FROM_MAX_ENTRIES):
+        yield stored.entry
+        if (size_bytes := size_bytes + stored.ByteSize()) > _RECENT_BYTES:
+            return
 
 
 def _obstacle(view: View, record: ExecutionRecord, journal: StoredJournal) -> tuple[JournalEntry, str] | None:
     """Returns the entry whose stored outcome a plain replay would get again, with a warning that says so."""
-    if lost := _lost_result(view, journal):
-        return lost, _lost_warning(lost)
     if unhandled := journals.unhandled(view, journal.id):
         # The replay tries that call again, which helps unless the call works with a wrong value from the journal.
         is_suspect = any(_WRONG_VALUE.search(stored.entry.error.error_class) for stored in unhandled)
@@ -177,10 +187,10 @@ def _described(entry: JournalEntry) -> str:
 
 def _name_to_begin_at(view: View, journal: StoredJournal, entry: JournalEntry) -> str:
     """Returns a `from_entry` with which a replay makes this call anew, or "" if such a replay would be refused."""
-    name = entry.name or entry.signal or next(iter(entry.signals), "")
+    name, row = entry.name or entry.signal or next(iter(entry.signals), ""), _row_of(view, journal.execution)
     for from_entry in filter(None, (name, f"@{entry.position}")):
         try:
-            start = journal_cuts.find(view, journal, from_entry, journal.payload_digest).forgotten[0].entry
+            start = journal_cuts.find(view, level_of(view), journal, row, from_entry).forgotten[0].entry
         except InvalidField:
             continue
         if journal_cuts.identity_of(start) == journal_cuts.identity_of(entry):

@@ -9,10 +9,10 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from raftsched.internal.v1.journal_pb2 import StoredJournal, StoredJournalEntry
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.store.environment import Reads
-from raftsched.store.executions import families, journals, signal_rows
+from raftsched.store.executions import families, journals, replay_choices, signal_rows
 from raftsched.store.executions.families import Wait
 from raftsched.v1.child_pb2 import (
     JOURNAL_ENTRY_TYPE_CANCEL,
@@ -35,24 +35,32 @@ class Cut(NamedTuple):
     kept_calls: dict[str, int]
     # The entries of the spawns whose failures a forgotten wait has seen, as they are without those waits.
     spawns: list[StoredJournalEntry]
-    # The signal that the first forgotten entry has returned, if it was sent to this run.
-    signal: signal_rows.Seen | None
+    # The keys of the signals that are forgotten too, by their hashed names.
+    signals: dict[bytes, bytes]
 
 
-def find(reader: Reads, journal: StoredJournal | None, from_entry: str, payload_digest: bytes) -> Cut:
-    """`payload_digest` is that of the payload which the replay would get. Raises InvalidField."""
+def find(reader: Reads, level: int, journal: StoredJournal | None, execution_row: bytes, from_entry: str) -> Cut:
+    """Raises InvalidField."""
     if journal is None or not journal.length:
         raise _refusal("cannot be used, because this dead letter has no steps or waits; replay it without")
-    if journal.payload_digest != payload_digest:
-        raise _refusal("cannot be used, because the job's payload has changed, so every replay starts afresh")
+    has_new_payload = replay_choices.has_new_payload(reader, journal, execution_row)
+    if has_new_payload and level < levels.CHOSEN_REPLAYS:
+        raise _refusal("cannot be used after a change of the payload until the cluster's upgrade is complete")
     if journals.predates_journals(reader, journal.id):
         raise _refusal("cannot be used, because this execution began before the cluster kept journals")
     earlier = _newest_first(reader, journal)
     forgotten = _through_start(earlier, from_entry)
     _check([stored.entry for stored in forgotten])
     start = forgotten[0].entry
-    kept_calls = _kept_calls(earlier, forgotten)
-    return Cut(forgotten, kept_calls, _spawns(reader, journal, forgotten), _own_signal(reader, journal, start))
+    kept = _kept_calls(earlier, forgotten), _spawns(reader, journal, forgotten)
+    if level < levels.CHOSEN_REPLAYS:
+        return Cut(forgotten, *kept, _own_signal(reader, journal, start))
+    returned = {families.hashed(stored.entry.signal) for stored in forgotten if stored.entry.signal}
+    if has_new_payload and replay_choices.received(reader, journal) - returned:
+        raise _refusal(f"is too late: {replay_choices.OLD_SIGNAL}")
+    if (lost := replay_choices.lost_result(reader, journal)) and lost.position < start.position:
+        raise _refusal(f"is too late: {replay_choices.lost_problem(lost)}")
+    return Cut(forgotten, *kept, replay_choices.forgotten_signals(reader, journal, execution_row, returned))
 
 
 def identity_of(entry: JournalEntry) -> bytes:
@@ -143,9 +151,9 @@ def _spawns(reader: Reads, journal: StoredJournal, forgotten: list[StoredJournal
     return changed
 
 
-def _own_signal(reader: Reads, journal: StoredJournal, wait: JournalEntry) -> signal_rows.Seen | None:
+def _own_signal(reader: Reads, journal: StoredJournal, wait: JournalEntry) -> dict[bytes, bytes]:
     family = families.of_execution(reader, journal.execution)
     seen = signal_rows.find(reader, family.job, family, wait.signal) if family and wait.signal else None
     # If the wait returned another run's signal, a signal of this run's own is the correction already.
     is_own = seen and not seen.is_shared and signal_rows.value_at(reader, seen.key)[1:] == wait.value
-    return seen if is_own else None
+    return {families.hashed(seen.name): seen.key} if seen and is_own else {}

@@ -45,6 +45,17 @@ def signal_key(job: int, family: int, name: str) -> bytes:
     return key_of(SIGNAL, job, family) + hashed(name)
 
 
+def key_of_copy(key: bytes) -> bytes:
+    """Returns the key that a family's signal would have as a signal of its job."""
+    return key[: len(key_of(SIGNAL, 0))] + keys.pack_id(0) + key[len(key_of(SIGNAL, 0, 0)) :]
+
+
+def keys_of(reader: Reads, job: int, family: int) -> dict[bytes, bytes]:
+    """Returns the keys of the job's or the family's signals, by their hashed names."""
+    prefix, size = key_of(SIGNAL, job, family), len(signal_key(job, family, ""))
+    return {key.removeprefix(prefix): key for key in families.scan_keys(reader, prefix) if len(key) == size}
+
+
 def received_key(family: Family, name: str) -> bytes:
     return families.own_key(family.id, families.RECEIVED) + hashed(name)
 

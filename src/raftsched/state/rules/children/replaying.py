@@ -1,12 +1,14 @@
 """Carries the replay of a dead letter over to its parent's counts, and to its own journal and family.
 
 A replay either *continues* or starts *afresh*. One that continues takes the journal and the family over, and reopens
-the failures that the handler has not gone past. One that starts afresh gets only the signals.
+the failures that the handler has not gone past. One that starts afresh gets only the signals that no wait has returned,
+and the keys of the steps that have not succeeded.
 
 A replay that continues can first forget the end of the journal, and so begin at a step or a wait.
-store/executions/journal_cuts.py finds that end.
+store/executions/journal_cuts.py finds that end, and replay_choices.py the replays that need the operator's choice.
 """
 
+from raftsched.internal.v1.command_pb2 import ReplayDeadLetters
 from raftsched.internal.v1.journal_pb2 import StoredJournal
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
@@ -15,10 +17,18 @@ from raftsched.state.rules.children.journal import journal_for, unhandle_spawn
 from raftsched.state.rules.executions import borrowing
 from raftsched.state.rules.retention import kept_children
 from raftsched.store import keys, rows
-from raftsched.store.executions import families, family_walks, journal_cuts, journals, signal_rows, trees
+from raftsched.store.executions import (
+    families,
+    family_walks,
+    journal_cuts,
+    journals,
+    replay_choices,
+    signal_rows,
+    trees,
+)
 from raftsched.store.executions.families import Family
 from raftsched.store.executions.family_walks import Action, Walk
-from raftsched.store.executions.replays import is_finished, keeps_payload
+from raftsched.store.executions.replays import is_finished
 from raftsched.v1.child_pb2 import (
     JOURNAL_ENTRY_TYPE_STEP,
     JOURNAL_OUTCOME_DONE,
@@ -29,18 +39,36 @@ from raftsched.v1.child_pb2 import (
 from raftsched.v1.execution_pb2 import RESULT_ENCODING_JSON
 
 
-def on_replayed(context: ApplyContext, execution: int, execution_row: bytes, replay: int, *, afresh: bool) -> None:
-    """Updates the journals and families after a dead letter was replayed. A changed payload implies `afresh`."""
+def refusal(context: ApplyContext, execution: int, execution_row: bytes, how: ReplayDeadLetters) -> str:
+    """Says why the dead letter's journal rules out this replay; empty if it does not. A cut has checks of its own."""
+    if context.level < levels.CHOSEN_REPLAYS or how.from_entry:
+        return ""
+    return replay_choices.refusal(
+        context.writer, execution, execution_row, keep_journal=how.keep_journal, afresh=how.afresh
+    )
+
+
+def on_replayed(
+    context: ApplyContext, execution: int, execution_row: bytes, replay: int, how: ReplayDeadLetters
+) -> None:
+    """Updates the journals and families after a dead letter was replayed."""
     writer = context.writer
     _count_as_unfinished(context, rows.number_at(execution_row, rows.EXECUTION_JOB))
     if signal_rows.is_triggered(writer, execution):
         signal_rows.set_triggered(writer, replay)
+    afresh, is_chosen = how.afresh, context.level >= levels.CHOSEN_REPLAYS
     if journals.of_execution(writer, execution) or journals.predates_journals(writer, execution):
         journal = journal_for(context, execution, execution_row)
         (replay_row,) = context.executions.get_all([keys.pack_id(replay)])
-        afresh = afresh or journal.payload_digest != journals.payload_digest(writer, replay, replay_row)
+        digest = journals.payload_digest(writer, replay, replay_row)
+        if journal.payload_digest != digest and not (is_chosen and (how.keep_journal or how.from_entry)):
+            # Where a choice is needed, `refusal` lets only an empty journal get here without one.
+            afresh = True
+        if is_chosen and not how.from_entry and (afresh or journal.payload_digest != digest):
+            returned = replay_choices.received(writer, journal)
+            _forget_signals(context, replay_choices.forgotten_signals(writer, journal, execution_row, returned))
         if not afresh:
-            _continue_journal(context, journal, replay)
+            _continue_journal(context, journal, replay, digest)
         elif context.level >= levels.DETAILED_JOURNALS:
             _leave_journal(context, journal, journal_for(context, replay, replay_row))
     if family := families.of_execution(writer, execution):
@@ -53,12 +81,8 @@ def forget_from(context: ApplyContext, execution: int, execution_row: bytes, fro
     Raises InvalidField, and has then written nothing.
     """
     writer = context.writer
-    if keeps_payload(execution_row):
-        digest = journals.payload_digest(writer, execution, execution_row)
-    else:
-        digest = signal_rows.job_digest(writer, rows.number_at(execution_row, rows.EXECUTION_JOB))
     journal = journals.of_execution(writer, execution)
-    cut = journal_cuts.find(writer, journal, from_entry, digest)
+    cut = journal_cuts.find(writer, context.level, journal, execution_row, from_entry)
     assert journal is not None, "a dead letter without a journal has no cut"
     identities = [journal_cuts.identity_of(stored.entry) for stored in cut.forgotten]
     for identity, stored in zip(identities, cut.forgotten, strict=True):
@@ -75,23 +99,21 @@ def forget_from(context: ApplyContext, execution: int, execution_row: bytes, fro
         # A wait that is made anew gets a new deadline.
         if (current := families.wait_of(writer, family)) and current.identity in identities:
             writer.delete(context.tables.families, families.wait_key(family))
-        _forget_signals(context, family, cut)
+        for stored in cut.forgotten:
+            if stored.entry.signal:
+                writer.delete(context.tables.families, signal_rows.received_key(family, stored.entry.signal))
+    _forget_signals(context, cut.signals)
 
 
-def _forget_signals(context: ApplyContext, family: Family, cut: journal_cuts.Cut) -> None:
-    """Deletes the signal of the wait at which the replay begins. The later waits will get theirs again."""
-    writer, table = context.writer, context.tables.families
-    for stored in cut.forgotten:
-        if stored.entry.signal:
-            writer.delete(table, signal_rows.received_key(family, stored.entry.signal))
-    if cut.signal is None:
-        return
-    value, receiver = signal_rows.value_at(writer, cut.signal.key), signal_rows.receiver_at(writer, cut.signal.key)
-    # The job may have a copy of a triggered run's signal, which a handler that is not strict would get instead.
-    for key in (cut.signal.key, signal_rows.signal_key(family.job, 0, cut.signal.name)):
-        if (signal_rows.value_at(writer, key), signal_rows.receiver_at(writer, key)) == (value, receiver):
-            for suffix in (b"", signal_rows.ARRIVAL, signal_rows.RECEIVER):
-                writer.delete(table, key + suffix)
+def _forget_signals(context: ApplyContext, signals: dict[bytes, bytes]) -> None:
+    writer = context.writer
+    for own in signals.values():
+        value, receiver = signal_rows.value_at(writer, own), signal_rows.receiver_at(writer, own)
+        # The job may have a copy of a triggered run's signal, which a handler that is not strict would get instead.
+        for key in (own, signal_rows.key_of_copy(own)):
+            if (signal_rows.value_at(writer, key), signal_rows.receiver_at(writer, key)) == (value, receiver):
+                for suffix in (b"", signal_rows.ARRIVAL, signal_rows.RECEIVER):
+                    writer.delete(context.tables.families, key + suffix)
 
 
 def before_payload_change(context: ApplyContext, job_row: bytes) -> None:
@@ -114,11 +136,12 @@ def _count_as_unfinished(context: ApplyContext, job: int) -> None:
         orphans.on_child_replayed(context, family)
 
 
-def _continue_journal(context: ApplyContext, journal: StoredJournal, replay: int) -> None:
+def _continue_journal(context: ApplyContext, journal: StoredJournal, replay: int, payload_digest: bytes) -> None:
     writer = context.writer
     journal.is_replayed = True
     journals.put(writer, journal)
     journal.execution, journal.is_replayed, journal.lease_key = replay, False, b""
+    journal.payload_digest = payload_digest
     journals.put(writer, journal)
     for stored in journals.unhandled(writer, journal.id):
         entry = stored.entry
@@ -127,15 +150,17 @@ def _continue_journal(context: ApplyContext, journal: StoredJournal, replay: int
             entry.ClearField("deadline")
             entry.ClearField("end_time")
         elif entry.outcome == JOURNAL_OUTCOME_RESULT_LOST:
+            # From CHOSEN_REPLAYS on, such a replay is refused.
             entry.outcome, entry.value, entry.encoding = JOURNAL_OUTCOME_DONE, b"null", RESULT_ENCODING_JSON
         journals.replace(writer, journal.id, stored)
 
 
 def _leave_journal(context: ApplyContext, left: StoredJournal, empty: StoredJournal) -> None:
     """Keeps the entries for as long as the replay, because they decide the keys of its steps (step_keys.py)."""
-    if left.length or left.earlier or left.id != left.execution:
+    has_rows = left.length or left.id != left.execution
+    if has_rows or left.earlier:
         left.is_replayed = True
-        empty.earlier[:] = [left.id, *left.earlier]
+        empty.earlier[:] = [left.id, *left.earlier] if has_rows else left.earlier
         if left.HasField("strict"):
             empty.strict = left.strict
         journals.put(context.writer, left)

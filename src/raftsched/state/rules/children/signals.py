@@ -9,7 +9,7 @@ run's signal, if it has none of that name. Such a handler sees the job's signals
 """
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound, JobStateForbids, SignalConflict
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.context import ApplyContext
@@ -21,7 +21,7 @@ from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
 from raftsched.store.executions import families, journals, signal_rows, trees
 from raftsched.store.executions.families import Family, Wait
-from raftsched.store.executions.replays import latest_replay
+from raftsched.store.executions.replays import keeps_payload, latest_replay
 from raftsched.store.executions.signal_rows import Receiver
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import is_recurring
@@ -74,6 +74,8 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
     if family:
         parents.keep(context, family)
     digest = execution_row and journals.payload_digest(writer, execution, execution_row)
+    if execution_row and context.level >= levels.CHOSEN_REPLAYS and _awaits_jobs_payload(execution_row):
+        digest = None
     receiver = Receiver(is_triggered, digest or signal_rows.job_digest(writer, job))
     _put(context, key, value, receiver)
     of_job = signal_rows.signal_key(job, 0, command.signal)
@@ -83,6 +85,11 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
     for key in list(families.scan_keys(writer, waits)):
         families.recheck_later(writer, keys.unpack_id(key[-keys.ID_BYTES :]))
     return Signalled(job, existed=False)
+
+
+def _awaits_jobs_payload(execution_row: bytes) -> bool:
+    """Whether the execution is a dead letter whose replay gets the job's payload, for which a signal is then meant."""
+    return execution_row[rows.EXECUTION_STATUS] == ExecutionState.DEAD_LETTER and not keeps_payload(execution_row)
 
 
 def _refuse_if_removed(context: ApplyContext, kind: bytes, number: int) -> None:

@@ -1,0 +1,100 @@
+"""Finds what a flow's replay needs its operator to choose, and which signals it forgets.
+
+It only reads, so the replay and its preview share it. state/rules/children/replaying.py applies the result.
+"""
+
+from collections.abc import Collection
+from shlex import quote
+
+from raftsched.internal.v1.journal_pb2 import StoredJournal
+from raftsched.model import limits
+from raftsched.store import rows
+from raftsched.store.environment import Reads
+from raftsched.store.executions import families, journals, signal_rows
+from raftsched.store.executions.replays import is_finished, keeps_payload
+from raftsched.v1.child_pb2 import JOURNAL_OUTCOME_RESULT_LOST, JournalEntry
+
+_START_OVER = "start over (--afresh, `afresh`), which repeats all steps"
+OLD_SIGNAL = (
+    "the payload has changed since the flow got a signal, such as an approval, for the old one; go back to that wait "
+    f"or an earlier step (--from, `from_entry`), or {_START_OVER}"
+)
+
+
+def next_digest(reader: Reads, journal: StoredJournal, execution_row: bytes) -> bytes:
+    """Returns the hash of the payload that a replay would get. A trigger's payload is kept."""
+    if keeps_payload(execution_row):
+        return journal.payload_digest
+    return signal_rows.job_digest(reader, rows.number_at(execution_row, rows.EXECUTION_JOB))
+
+
+def has_new_payload(reader: Reads, journal: StoredJournal, execution_row: bytes) -> bool:
+    """Whether the handler has done something, and did it for another payload than a replay would get."""
+    has_begun = journal.length or journals.predates_journals(reader, journal.id)
+    return bool(has_begun) and journal.payload_digest != next_digest(reader, journal, execution_row)
+
+
+def refusal(
+    reader: Reads, execution: int, execution_row: bytes, *, keep_journal: bool = False, afresh: bool = False
+) -> str:
+    """Says why the journal rules out this replay, and what to choose instead; empty if it does not."""
+    if (journal := journals.of_execution(reader, execution)) is None or is_finished(execution_row):
+        return ""
+    if afresh:
+        is_spent = len(journal.earlier) >= limits.STARTS_AFRESH_MAX
+        return f"the flow has started over {limits.STARTS_AFRESH_MAX} times; trigger a new run" if is_spent else ""
+    is_changed = has_new_payload(reader, journal, execution_row)
+    if is_changed and received(reader, journal):
+        return OLD_SIGNAL
+    if lost := lost_result(reader, journal):
+        return lost_problem(lost)
+    if is_changed and not keep_journal:
+        return (
+            "the payload has changed since the flow began; continue after its finished steps (--continue, "
+            f"`keep_journal`), go back to a step (--from, `from_entry`), or {_START_OVER}"
+        )
+    return ""
+
+
+def lost_result(reader: Reads, journal: StoredJournal) -> JournalEntry | None:
+    """Returns the first step whose result could not be stored."""
+    failures = (stored.entry for stored in journals.unhandled(reader, journal.id))
+    lost = (entry for entry in failures if entry.outcome == JOURNAL_OUTCOME_RESULT_LOST)
+    return min(lost, key=lambda entry: entry.position, default=None)
+
+
+def lost_problem(step: JournalEntry) -> str:
+    start = "the step around it" if step.nested else quote(step.name)
+    return (
+        f'the step "{step.name}" has taken effect, but its result could not be stored, so the flow cannot go on; make '
+        f"the result storable, and call the step again with --from {start} (`from_entry`)"
+    )
+
+
+def received(reader: Reads, journal: StoredJournal) -> set[bytes]:
+    """Returns the hashed names of the signals that the journal's waits have returned."""
+    if (family := families.of_execution(reader, journal.execution)) is None:
+        return set()
+    prefix = families.own_key(family.id, families.RECEIVED)
+    return {key.removeprefix(prefix) for key in families.scan_keys(reader, prefix)}
+
+
+def forgotten_signals(
+    reader: Reads, journal: StoredJournal, execution_row: bytes, returned: Collection[bytes]
+) -> dict[bytes, bytes]:
+    """Returns the keys of the signals that a replay forgets, by their hashed names.
+
+    These are the signals that its forgotten waits have `returned`, and those that were sent for another payload.
+    """
+    job, family = rows.number_at(execution_row, rows.EXECUTION_JOB), families.of_execution(reader, journal.execution)
+    digest, is_changed = next_digest(reader, journal, execution_row), has_new_payload(reader, journal, execution_row)
+    owners = [] if signal_rows.is_triggered(reader, journal.execution) else [0]
+    found = {}
+    for owner in owners + ([family.id] if family else []):
+        for name, key in signal_rows.keys_of(reader, job, owner).items():
+            receiver = signal_rows.receiver_at(reader, key)
+            is_copy = not owner and receiver and receiver.is_triggered
+            is_outdated = is_changed and not (receiver and receiver.payload_digest == digest)
+            if not is_copy and (is_outdated or name in returned):
+                found[name] = key
+    return found
