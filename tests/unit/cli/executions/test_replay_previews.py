@@ -1,11 +1,14 @@
 """A replay from a step or a wait, and the warnings that lead to it, through real handlers."""
 
+import json
+import re
+
 import pytest
 
 from raftsched.client import InvalidField, RetryPolicy, SignalConflict
 from raftsched.testing import LocalCluster
 from tests.unit.cli import flows
-from tests.unit.cli.flows import cli, effects, repeated_by_replay, run, why
+from tests.unit.cli.flows import cli, repeated_by_replay, run, why
 
 cluster = flows.cluster
 
@@ -52,32 +55,71 @@ def test_a_possible_cause_is_named_unless_a_service_is_down(
     assert preview.warning.startswith("a possible cause") if suggested else not preview.warning
 
 
-def test_the_preview_names_the_signals_that_forgotten_waits_get_again(cluster: LocalCluster) -> None:
+@pytest.mark.parametrize(
+    ("options", "forgotten"),
+    [("--from draft --yes", "first second"), ("--from second", "second"), ("--afresh", "first second")],
+)
+def test_forgetting_a_wait_forgets_its_signal(cluster: LocalCluster, options: str, forgotten: str) -> None:
     run(cluster, "step draft, await first, await second, raise")
-    for name in ("first", "second"):
-        cluster.client.signal(1, name, "yes")
-    cluster.run_until_idle()
-    assert 'keeps the signals "first", "second",' in cluster.client.preview_replay(1, from_entry="draft").warning
-    assert 'keeps the signal "second",' in cluster.client.preview_replay(1, from_entry="first").warning
-    assert not cluster.client.preview_replay(1, from_entry="second").warning
-
-
-def test_only_the_signal_of_the_named_wait_can_be_sent_again(cluster: LocalCluster) -> None:
-    run(cluster, "step draft, await first, await second, await third, raise")
-    for name in ("first", "second", "third"):
+    for name in ("first", "second", "unawaited"):
         cluster.client.signal(1, name, "bad")
     cluster.run_until_idle()
-    assert why("FAILED").endswith("--from third")
-    assert 'the signal "second"' in cli.run("dead-letter", "replay", "1", "--from", "second").stderr
+    assert why("FAILED").endswith("--from second")
+    said = cli.run("dead-letter", "replay", "1", *options.split()).stderr
+    assert re.findall(r'forgets the signal "(\w+)"', said) == forgotten.split()
+    for name in forgotten.split():
+        cluster.run_until_idle()
+        why("WAITS_FOR_SIGNAL", name)
+        cluster.client.signal(1, name, "good")
+    with pytest.raises(SignalConflict):
+        cluster.client.signal(1, "unawaited", "good")
     cluster.run_until_idle()
-    why("WAITS_FOR_SIGNAL", "second")
-    for name in ("first", "third"):
-        with pytest.raises(SignalConflict):
-            cluster.client.signal(1, name, "good")
-    cluster.client.signal(1, "second", "good")
+    first = "good" if "first" in forgotten else "bad"
+    assert [entry.value for entry in cluster.client.journal(2)] == ["draft", first, "good"]
+
+
+def change_payload(actions: str) -> None:
+    cli.text("job", "update", "1", "--payload", json.dumps({"actions": actions.split(", ")}))
+
+
+@pytest.mark.parametrize(
+    ("options", "repeated"),
+    [
+        ("1 --continue", ["c"]),
+        ("--all --continue", ["c"]),
+        ("--like 1 --yes --continue", ["c"]),
+        ("1 --from b --yes", ["b", "c"]),
+        ("1 --afresh", ["a", "b", "c"]),
+    ],
+)
+def test_a_changed_payload_needs_a_choice(cluster: LocalCluster, options: str, repeated: list[str]) -> None:
+    run(cluster, "step a, step b, raise")
+    change_payload("step a, step b, step c")
+    for selection in ("1", "1 --dry-run", "1 --keep-progress", "--all", "--like 1 --yes"):
+        refused = cli.run("dead-letter", "replay", *selection.split())
+        assert "--continue" in refused.stdout + refused.stderr, selection
+    assert why("FAILED").endswith("dead-letter replay 1 --continue")
+    assert repeated_by_replay(cluster, *options.split()) == repeated
+
+
+@pytest.mark.parametrize("options", ["--from ok --yes", "--afresh"])
+def test_no_signal_for_the_old_payload_counts_for_the_new_one(cluster: LocalCluster, options: str) -> None:
+    run(cluster, "step a, await ok, step b, raise")
+    for name in ("ok", "early"):
+        cluster.client.signal(1, name, "old")
     cluster.run_until_idle()
-    assert [entry.value for entry in cluster.client.journal(2)] == ["draft", "bad", "good", "bad"]
-    assert effects == ["draft"]
+    change_payload("step a, await ok, step b, await early, await late")
+    cluster.client.signal(1, "late", "new")
+    for refused in ("--continue", "--from b --yes"):
+        assert "got a signal" in cli.run("dead-letter", "replay", "1", *refused.split()).stderr
+    assert why("FAILED").endswith("--from ok")
+    assert "forgets 1 signal for the old payload" in cli.run("dead-letter", "replay", "1", *options.split()).stderr
+    for name in ("ok", "early"):
+        cluster.run_until_idle()
+        why("WAITS_FOR_SIGNAL", name)
+        cluster.client.signal(1, name, "new")
+    cluster.run_until_idle()
+    assert [entry.value for entry in cluster.client.journal(2)] == ["a", "new", "b", "new", "new"]
 
 
 def test_a_replay_from_a_wait_for_children_replays_the_handled_ones(cluster: LocalCluster) -> None:
@@ -106,13 +148,10 @@ def test_a_refused_replay_changes_nothing(cluster: LocalCluster, actions: str, f
     assert not cluster.client.get_execution(1).replayed_as
 
 
-def test_a_replay_from_an_entry_takes_one_dead_letter_with_its_payload(cluster: LocalCluster) -> None:
+def test_a_replay_from_an_entry_takes_one_dead_letter(cluster: LocalCluster) -> None:
     run(cluster, "step a, raise")
     for selection in ("--all", "1 2", "1 --afresh", "--handler strict"):
         assert "--from" in cli.run("dead-letter", "replay", *selection.split(), "--from", "a").stderr
     for ids, afresh in (([1, 1], False), ([1], True)):
         with pytest.raises(InvalidField, match="from_entry"):
             cluster.client.replay(ids, afresh=afresh, from_entry="a")
-    cli.text("job", "update", "1", "--payload", '{"actions": ["step a"]}')
-    with pytest.raises(InvalidField, match="payload has changed"):
-        cluster.client.replay([1], from_entry="a")

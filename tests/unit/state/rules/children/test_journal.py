@@ -163,17 +163,19 @@ def test_a_step_is_refused_after_a_cancel_with_a_huge_error_and_from_another_nam
     node.refused(JobStateForbids, flow.claim("b"))
 
 
-def test_a_lost_result_is_never_computed_again_and_a_replay_goes_on_without_it(node: Node) -> None:
+def test_a_lost_result_is_computed_again_only_by_a_replay_from_its_step(node: Node) -> None:
     flow = Flow(node)
     flow.step("mail", error={"message": "too large"}, result_lost=True)
     flow.lose_lease()
     assert not flow.step("mail")
     flow.die()
-    flow.replay()
-    assert node.want(KeyClaimed, flow.claim("mail")).result == b"null"
+    for how in ({}, {"keep_journal": True}):
+        assert "--from mail" in node.want(Rejected, flow.replay_command(**how)).error.message
+    flow.replay(from_entry="mail")
+    assert flow.step("mail")
 
 
-@pytest.mark.parametrize("failure", ["step", "lost result", "timeout", "child", "quickly replayed child"])
+@pytest.mark.parametrize("failure", ["step", "timeout", "child", "quickly replayed child"])
 def test_a_dead_letter_keeps_its_outcomes_after_a_replay_has_continued(node: Node, failure: str) -> None:
     flow = Flow(node)
     flow.step("reserve")
@@ -182,7 +184,7 @@ def test_a_dead_letter_keeps_its_outcomes_after_a_replay_has_continued(node: Nod
     elif "child" in failure:
         flow.see_a_child_fail(strict=True)
     else:
-        flow.step("card", error=DECLINED, result_lost=failure == "lost result")
+        flow.step("card", error=DECLINED)
     flow.die()
     dead, before = flow.id, [one.outcome for one in flow.entries()]
     node.advance(10)
@@ -405,11 +407,9 @@ def test_only_a_small_spawn_has_its_results_in_the_journal(node: Node) -> None:
 
 
 @pytest.mark.parametrize("written_at_level", [4, levels.LOWEST])
-@pytest.mark.parametrize(
-    ("payload", "afresh", "is_new"), [(b"17", False, False), (b"17", True, True), (b"71", False, True)]
-)
-def test_a_changed_payload_or_the_option_starts_afresh(
-    tmp_path: Path, written_at_level: int, payload: bytes, afresh: bool, is_new: bool
+@pytest.mark.parametrize(("payload", "afresh"), [(b"17", False), (b"17", True), (b"71", True)])
+def test_an_old_flow_continues_or_starts_afresh(
+    tmp_path: Path, written_at_level: int, payload: bytes, afresh: bool
 ) -> None:
     flow = Flow(old := SealedNode(tmp_path, written_at_level), payloads=[b"17"], every_ms=DAY_MS)
     flow.step("fetch")
@@ -421,9 +421,10 @@ def test_a_changed_payload_or_the_option_starts_afresh(
         node.want(JobChanged, update(node, flow.job, payload=payload))
         dead_letter = flow.id
         flow.replay(afresh=afresh)
-        assert counts_of(node.machine.view(), dead_letter).failed == is_new
-        assert (flow.step("fetch"), flow.spawn(2).count) == (is_new, 1 + is_new)
-        assert flow.check(signal="paid") == WAIT_OUTCOME_DONE
+        assert counts_of(node.machine.view(), dead_letter).failed == afresh
+        assert (flow.step("fetch"), flow.spawn(2).count) == (afresh, 1 + afresh)
+        is_outdated = payload != b"17" and node.machine.level >= levels.CHOSEN_REPLAYS
+        assert flow.check(signal="paid") == (WAIT_OUTCOME_SUSPEND if is_outdated else WAIT_OUTCOME_DONE)
         assert remains.check(node.machine, deletes=afresh) == {}
 
 
