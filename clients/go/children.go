@@ -42,8 +42,10 @@ type Children[Out any] struct {
 	entry *pb.JournalEntry
 }
 
-// Spawn starts jobs as children of the execution: all of them, or none if the sequence yields an error. It holds only
-// one page of jobs in memory. For the jobs of one task, [Task.Spawn] is shorter.
+// Spawn starts jobs as children of the execution: all of them, or none if the sequence yields an error. That error
+// ends the run, even if the handler ignores it.
+//
+// Spawn holds only one page of jobs in memory. For the jobs of one task, [Task.Spawn] is shorter.
 //
 // The first spawn for a key wins: later runs of the handler get the same children, and do not read the sequence. So
 // each spawn of a handler needs its own key, which may be empty.
@@ -89,12 +91,15 @@ func (c *call) upload(ctx context.Context, jobs iter.Seq2[JobSpec, error]) (*pb.
 		return response, err
 	}
 	for spec, err := range jobs {
-		if err != nil {
+		if errors.As(err, new(*ChildError)) || errors.Is(err, ErrChildUnfinished) {
 			return nil, err
+		} else if err != nil {
+			// The journal has no record of this error, so a later run could not take the same path after it.
+			return nil, c.end(err)
 		}
 		job, err := childJob(spec)
 		if err != nil {
-			return nil, Permanent(fmt.Errorf("jobs[%d]: %w", int(page.Offset)+len(page.Jobs), err))
+			return nil, c.end(Permanent(fmt.Errorf("jobs[%d]: %w", int(page.Offset)+len(page.Jobs), err)))
 		}
 		size := proto.Size(job)
 		if len(page.Jobs) == maxPageJobs || len(page.Jobs) > 0 && pageBytes+size > maxPageBytes {

@@ -101,6 +101,9 @@ func (c *Client) Close() error {
 
 // Invoke makes a unary call for a generated stub.
 func (c *Client) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
+	if err := checkLooseSend(ctx, request); err != nil {
+		return err
+	}
 	if c.harness != nil {
 		return c.harness.respond(method, request, response)
 	}

@@ -1,7 +1,6 @@
 package raftsched
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -51,10 +50,21 @@ type Execution struct {
 	keepsSuccessOutput atomic.Bool
 	// ctx ends when the worker stops the handler. Unlike the handler's context, no middleware can replace it.
 	ctx context.Context
+	// stop cancels ctx. It is nil until the lease has a slot.
+	stop context.CancelCauseFunc
+	// given is the context that the handler's function gets.
+	given context.Context
 	// running is the context that the outermost middleware gets.
 	running runningContext
 	// hasEntries means that earlier runs have written to the journal.
 	hasEntries bool
+	// isDetailed is LeaseBatch.has_detailed_journals.
+	isDetailed bool
+	// retry is the job's policy within the task's limits, or nil if the node has not sent it.
+	retry *pb.RetryPolicy
+	// looseSend names the task of the run's first loose send (J17). deduplicating counts the functions that Dedup runs.
+	looseSend     atomic.Pointer[string]
+	deduplicating atomic.Int32
 	// grace is the grace time of a run that starts at most once, and otherwise 0.
 	grace time.Duration
 }
@@ -67,16 +77,11 @@ func (e *Execution) Client() *Client { return e.client }
 // until its context ends. A long handler should report its progress and return [Snooze], to continue on another worker.
 func (e *Execution) Draining() <-chan struct{} { return e.draining }
 
-// IdempotencyKey returns a key that is the same for every attempt of the occurrence, and in the SDKs of all languages.
-func (e *Execution) IdempotencyKey() string {
-	return fmt.Sprintf("%d@%d", e.JobID, e.ScheduledFor.UnixMilli())
-}
-
 // Progress reports the handler's progress, for display and for the next attempt. The value must encode to at most 4 KiB
 // of JSON. The dashboard shows a numeric value with a total above 0 as a bar. The call never blocks: the worker sends
 // the latest report once per second, and when the attempt ends.
 func (e *Execution) Progress(value any, total float64, message string) error {
-	encoded, err := json.Marshal(value)
+	encoded, err := marshal(value)
 	switch {
 	case err != nil:
 		return invalid("value", "is not JSON: %v", err)
@@ -112,7 +117,7 @@ func UpstreamResult[T any](ctx context.Context, e *Execution, upstream string) (
 // five seconds, without using an attempt.
 var ErrKeyBusy = snooze(errors.New("another attempt has claimed the key"), busyKeyDelay)
 
-// A Key identifies work that should be done only once. The zero Key uses the execution's idempotency key.
+// A Key identifies work that should be done only once. The zero Key uses [Execution.IdempotencyKey].
 type Key struct {
 	// Name is the key itself. All handlers of a namespace share the same keys, whatever their language.
 	Name string
@@ -125,7 +130,12 @@ type Key struct {
 // result instead. After an error or a lost lease, the next attempt takes over the key and calls work again, although
 // the earlier call may have done a part of the work.
 func Dedup[T any](ctx context.Context, e *Execution, key Key, work func() (T, error)) (result T, err error) {
-	request := &pb.ClaimRequest{Key: cmp.Or(key.Name, e.IdempotencyKey())}
+	request := &pb.ClaimRequest{Key: key.Name}
+	if key.Name == "" {
+		if request.Key, err = e.idempotencyKey(); err != nil {
+			return result, err
+		}
+	}
 	if key.Keep != 0 {
 		request.Keep = durationpb.New(key.Keep)
 	}
@@ -140,6 +150,8 @@ func Dedup[T any](ctx context.Context, e *Execution, key Key, work func() (T, er
 	case !claim.Claimed:
 		return result, fmt.Errorf("%w %q", ErrKeyBusy, name)
 	}
+	e.deduplicating.Add(1)
+	defer e.deduplicating.Add(-1)
 	if result, err = work(); err != nil {
 		return result, err
 	}

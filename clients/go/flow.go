@@ -60,7 +60,19 @@ type flow struct {
 	working, workingBeforeDrain int
 	// pausing is the step that is between two tries, and whose sleep may suspend the execution. No call begins meanwhile.
 	pausing *call
-	// changed is signalled when working decreases, and when pausing is cleared.
+	// steps holds the steps in progress. performing has the keys of those whose functions run, by their goroutines' ids.
+	// An empty key stands for the run's.
+	steps      map[*call]bool
+	performing map[string]string
+	order      stepOrder
+	// hasNewError means that a concurrent step has returned an error, and that the handler has made no new call since.
+	// beside counts the steps with isBeside. The concurrent steps with entries before the position overtaken get no
+	// further try (J19).
+	hasNewError       bool
+	beside, overtaken int
+	// displaced is the duration of the entry that the latest sleep has taken, if an inserted sleep may have done so (J13).
+	displaced time.Duration
+	// changed is signalled when a step returns, when working decreases, and when pausing is cleared.
 	changed sync.Cond
 	// The next wait for children covers the spawns with afterSpawn < number <= throughSpawn.
 	afterSpawn, throughSpawn uint32
@@ -82,8 +94,17 @@ type call struct {
 	// number is flow.begun just after the call's start. overlaps means that a step or spawn was in progress then.
 	number   uint32
 	overlaps bool
-	// isLastTry means that the step has failed, and its retry policy allows no further try.
-	isLastTry bool
+	// isLastTry means that the step has failed, and its retry policy allows no further try. isExhausted
+	// means that its error is of a kind that the policy retries.
+	isLastTry, isExhausted bool
+	// hasFailed means that the step returns an error of its own. isBeside means that another step has done so during this
+	// one.
+	hasFailed, isBeside bool
+	// givesUp is closed by stopTries, when the step may begin no further try.
+	givesUp   chan struct{}
+	stopTries func()
+	// turn is the place of a concurrent step's outcome in the order, or nil.
+	turn *turn
 }
 
 func (e *Execution) ensureFlow() *flow {
@@ -91,7 +112,7 @@ func (e *Execution) ensureFlow() *flow {
 		f := &flow{
 			e: e, patches: map[string]bool{}, used: map[callID]bool{}, repeats: map[callID]uint32{},
 			active: map[pb.JournalEntryType]int{}, latest: latestFailures{}, over: make(chan struct{}),
-			returned: make(chan struct{}),
+			returned: make(chan struct{}), steps: map[*call]bool{}, performing: map[string]string{},
 		}
 		f.changed.L = &f.mu
 		e.flow.CompareAndSwap(nil, f)
@@ -116,6 +137,7 @@ func (f *flow) endLocked(err error) error {
 	if f.ended == nil {
 		f.ended = err
 		close(f.over)
+		f.changed.Broadcast()
 	}
 	return f.ended
 }
@@ -168,7 +190,7 @@ func (f *flow) read() error {
 			}
 			entries = append(entries, entry)
 		}
-		f.locked(func() { f.journal = newJournal(entries) })
+		f.locked(func() { f.journal, f.order = newJournal(entries), newStepOrder(entries) })
 	})
 	return e.endedBy()
 }
@@ -197,6 +219,9 @@ func (e *Execution) inFlow(id callID, body func(*call) error) error {
 	defer f.locked(func() {
 		c.endPause()
 		f.active[id.entryType]--
+		if id.entryType == stepEntry {
+			c.leaveStep()
+		}
 		if !succeeded {
 			delete(f.used, id)
 		}
@@ -220,13 +245,15 @@ func (e *Execution) inFlow(id callID, body func(*call) error) error {
 func (f *flow) begin(id callID) (*call, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for f.pausing != nil {
+	// A call from inside another is refused below, and must not wait for its caller.
+	isInner := f.hasStepOrSpawn() && isInside((*call).perform, (*call).upload)
+	for !isInner && f.mustWait(id) {
 		f.changed.Wait()
 	}
 	switch entryType := id.entryType; {
 	case f.ended != nil:
 		return nil, f.ended
-	case entryType == stepEntry && f.hasStepOrSpawn() && isInside((*call).perform, (*call).upload):
+	case entryType == stepEntry && isInner:
 		return nil, f.endLocked(Permanent(fmt.Errorf("the handler cannot call the step %q inside another step or a spawn, "+
 			"because a later run could skip it unnoticed: call it from the handler itself", id.name)))
 	case entryType != stepEntry && f.active[stepEntry] > 0:
@@ -250,12 +277,32 @@ func (f *flow) begin(id callID) (*call, error) {
 		f.repeats[first]++
 	}
 	c := &call{flow: f, id: id, entry: f.journal.reach(id), number: f.begun, overlaps: f.hasStepOrSpawn()}
-	if _, found := recordedPause(c.entry); found {
-		f.pausing = c
+	if id.entryType == stepEntry {
+		f.steps[c], c.givesUp = true, make(chan struct{})
+		c.stopTries = sync.OnceFunc(func() { close(c.givesUp) })
+		if c.entry.GetConcurrent() && f.journal.positions[id] < f.overtaken {
+			c.stopTries()
+		}
+		if pausedError(c.entry) != nil && !c.hasOverlapped() {
+			f.pausing = c
+		}
 	}
 	f.active[id.entryType]++
 	f.failures.calls++
+	if !c.entry.GetConcurrent() {
+		f.failures.lastNewCall = f.failures.calls
+	}
 	return c, nil
+}
+
+// mustWait reports whether a call cannot begin yet. The caller holds the lock.
+func (f *flow) mustWait(id callID) bool {
+	if f.ended != nil || f.pausing != nil {
+		return f.ended == nil
+	}
+	id.repeat = f.repeats[id]
+	// Steps that only await their turns must not make a wait or a spawn overlap with them.
+	return f.stopOtherTries(id) || id.entryType != stepEntry && f.order.waiting > 0 && f.order.waiting == len(f.steps)
 }
 
 // hasStepOrSpawn reports whether one is in progress. The caller holds the lock.
@@ -377,11 +424,15 @@ func (f *flow) conclude(err error) error {
 				return fmt.Errorf("%w, after the handler returned: %v", unsent, err)
 			}
 		}
-		if failures.comesFromLastTry(err, reopenedSteps) && !f.e.isSnooze(err) {
-			err = Permanent(err)
-		}
+		wasPermanent := failureOf(err, f.e.client.config.tokens).Permanent
 		if step := failures.finalSource(err, reopenedSteps); step != "" {
 			err = f.finalError(err, step)
+		} else if failures.reopensLastTry(reopenedSteps) && !f.e.isSnooze(err) {
+			err = Permanent(err)
+		}
+		if !wasPermanent && failureOf(err, f.e.client.config.tokens).Permanent && failures.comesFromExhaustedStep(err) {
+			// The cluster counts such a failure for paces and circuit breakers, unlike other permanent ones.
+			err = annotate(err, func(failure *pb.Failure) { failure.ErrorBases = append(failure.ErrorBases, lastAttemptClass) })
 		}
 		return cmp.Or(f.checkSnooze(err, reopenedSteps), err)
 	}
@@ -408,8 +459,7 @@ func (f *flow) finalError(err error, step string) error {
 	if failure.Permanent || failure.Snooze {
 		return err
 	}
-	advice := fmt.Sprintf(" (this error of the step %q is final, because the handler went on after it; "+
-		"give the step a retry policy, with RunStepWithRetry, to retry it before the handler sees its error)", step)
+	advice := fmt.Sprintf(" (this error of the step %q is final, because the handler went on after it)", step)
 	// The verb wraps the error without repeating its text, which is shortened to leave room for the advice.
 	return Permanent(fmt.Errorf("%s%s%.0w", truncate(failure.Error, maxErrorBytes-len(advice)), advice, err))
 }

@@ -80,7 +80,7 @@ func firstError(ctx context.Context, children *Children[string]) (err error) {
 func TestALaterRunCallsTheClusterOnlyToReadItsJournal(t *testing.T) {
 	isLast := false
 	startFlow(t, func(ctx context.Context, f *liveFlow) error {
-		equal(t, as[codeError](f.do("card", codeError{51})).Code, 51)
+		equal(t, as[codeError](f.do("card", Permanent(codeError{51}))).Code, 51)
 		if isLast {
 			f.client = must(NewClient(f.caller.config))
 			equal(t, f.client.Close(), nil)
@@ -161,4 +161,14 @@ func TestALostResultDoesNotRepeatItsStep(t *testing.T) {
 	})
 	f.replayAfter("raftsched.ResultTooLarge")
 	f.succeedsWith("large")
+}
+
+func TestAnIgnoredErrorOfASpawnsSequenceEndsTheRun(t *testing.T) {
+	list := failing(errDeclined)
+	startFlow(t, func(ctx context.Context, f *liveFlow) error {
+		if _, err := f.child.SpawnSeq(ctx, f.Execution, "", func(yield func(string, error) bool) { yield("a", list()) }); err != nil {
+			f.do("fallback", nil)
+		}
+		return cmp.Or(f.Wait(ctx), f.do("next", nil))
+	}).succeedsWith("next")
 }

@@ -142,10 +142,12 @@ func (h *Harness) run(ctx context.Context, job *pb.Job) (encoded, error) {
 	if err != nil {
 		return encoded{}, err
 	}
-	attemptCtx := ctx
+	attemptCtx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	e.stop = stop
 	if timeout := job.RunTimeout.AsDuration(); timeout > 0 {
 		var cancel context.CancelFunc
-		attemptCtx, cancel = context.WithTimeoutCause(ctx, timeout, ErrRunTimeout)
+		attemptCtx, cancel = context.WithTimeoutCause(attemptCtx, timeout, ErrRunTimeout)
 		defer cancel()
 	}
 	result, err := function(attemptCtx, e, slices.Clone(job.Payload))
@@ -192,7 +194,10 @@ func (h *Harness) nextAttempt(job *pb.Job, logger *slog.Logger) (*Execution, err
 		LastProgress: h.LastProgress,
 		client:       &Client{harness: h, logger: logger, config: Config{tokens: &tokenSource{}}},
 		draining:     h.draining,
+		isDetailed:   true,
+		retry:        proto.CloneOf(withDefault(job.Retry)),
 	}
+	e.retry.MaxAttempts = attempts
 	if job.AtMostOnce {
 		e.grace = cmp.Or(job.AtMostOnceGrace.AsDuration(), defaultGrace)
 	}
@@ -250,7 +255,7 @@ func (h *Harness) respond(method string, request, response any) error {
 		reply = h.journal.sleep(request)
 	case *pb.ClaimRequest:
 		if request.Step != nil {
-			reply = h.journal.claim(strings.TrimPrefix(request.Key, h.latest.stepKeyPrefix()), request.Step)
+			reply = h.journal.claim(h.latest, strings.TrimPrefix(request.Key, h.latest.stepKeyPrefix()), request.Step)
 			break
 		}
 		result, completed := h.completed[dedupKey{request.Namespace, request.Key}]

@@ -1,6 +1,7 @@
 package raftsched
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -44,14 +45,15 @@ func (j *harnessJournal) goPastFailures() {
 	j.failed = nil
 }
 
-func (j *harnessJournal) claim(name string, call *pb.StepCall) *pb.ClaimResponse {
+func (j *harnessJournal) claim(e *Execution, name string, call *pb.StepCall) *pb.ClaimResponse {
 	entry := j.step(name, call)
 	if entry.Outcome == entryDone {
 		return &pb.ClaimResponse{Completed: true, Result: entry.Value}
 	}
 	j.goPastFailures()
 	entry.Outcome, entry.EndTime = entryPending, nil
-	return &pb.ClaimResponse{Claimed: true}
+	first := j.entry(callID{entryType: stepEntry, name: name})
+	return &pb.ClaimResponse{Claimed: true, StepKey: fmt.Sprintf("%s#%d", e.RunIdempotencyKey(), first.Position)}
 }
 
 // sleep suspends the first run that reaches a sleep. For the next run, the sleep is over.
@@ -62,6 +64,7 @@ func (j *harnessJournal) sleep(request *pb.CheckWaitRequest) *pb.CheckWaitRespon
 	entry := j.entry(id)
 	if entry.Deadline == nil {
 		entry.Name, entry.Signals, entry.Outcome = "", []string{request.Signal}, entryPending
+		entry.Sleep = request.Sleep
 		entry.Deadline = timestamppb.New(entry.StartTime.AsTime().Add(request.Timeout.AsDuration()))
 		j.resetsAttempts = true
 		if request.Timeout.AsDuration() > 0 {
@@ -86,7 +89,7 @@ func (j *harnessJournal) backdate(skipped time.Duration) {
 
 func (j *harnessJournal) complete(name string, call *pb.StepCall, result []byte) {
 	entry := j.step(name, call)
-	entry.EndTime = timestamppb.Now()
+	entry.EndTime, entry.EndOrder = timestamppb.Now(), call.EndOrder
 	switch {
 	case call.ResultLost:
 		entry.Outcome = entryResultLost

@@ -59,6 +59,11 @@ func (c *Client) CreateMany(ctx context.Context, jobs ...JobSpec) ([]uint64, err
 		}
 		request.Jobs = append(request.Jobs, create.Job)
 	}
+	if request.RequestId != nil {
+		for i, job := range request.Jobs {
+			keepRepeatable(job, jobs[i].Payload)
+		}
+	}
 	response, err := pb.NewJobServiceClient(c).BatchCreateJobs(ctx, request)
 	return response.GetJobIds(), err
 }
@@ -104,6 +109,11 @@ func (c *Client) CreateWorkflow(ctx context.Context, steps ...Step) (*pb.CreateW
 			node.Rule, node.Job.Schedule = when.Rule, nil
 		}
 		request.Nodes = append(request.Nodes, node)
+	}
+	if request.RequestId != nil {
+		for i, node := range request.Nodes {
+			keepRepeatable(node.Job, steps[i].Payload)
+		}
 	}
 	return pb.NewWorkflowServiceClient(c).CreateWorkflow(ctx, request)
 }
@@ -156,7 +166,7 @@ func (c *Client) signal(ctx context.Context, request *pb.SignalJobRequest, value
 	if err != nil {
 		return invalid("value", "neither []byte, string nor JSON: %v", err)
 	}
-	request.Value, request.Encoding = stored.bytes, stored.encoding
+	request.Value, request.Encoding = stored.escaped(), stored.encoding
 	_, err = pb.NewChildServiceClient(c).SignalJob(ctx, request)
 	return err
 }
@@ -286,6 +296,9 @@ func createRequest(handler string, payload any, options []Option) (*pb.CreateJob
 		}
 		option(request)
 	}
+	if request.RequestId != nil {
+		keepRepeatable(request.Job, payload)
+	}
 	if request.Job.GetKey() == "" && request.Job.GetIfWaiting() != pb.IfWaiting_IF_WAITING_UNSPECIFIED {
 		return nil, invalid("key", "JobKey and IfWaiting need a key that is not empty")
 	}
@@ -293,6 +306,15 @@ func createRequest(handler string, payload any, options []Option) (*pb.CreateJob
 		return nil, invalid("retry.max_attempts", "must be between 1, which means no retries, and %d", maxAttempts)
 	}
 	return request, nil
+}
+
+// keepRepeatable escapes a JSON payload in a call with a request id; see encoded.escaped.
+func keepRepeatable(job *pb.Job, payload any) {
+	switch payload.(type) {
+	case []byte, string:
+	default:
+		job.Payload = encoded{job.Payload, asJSON}.escaped()
+	}
 }
 
 func jobFailed(format string, values ...any) *Error {

@@ -2,7 +2,6 @@ package raftsched
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"maps"
 	"slices"
@@ -67,9 +66,8 @@ type lease struct {
 	deadline time.Time
 	// startBy is the uptime after which the lease is released instead of started: never, if a slot was free for it.
 	startBy time.Duration
-	// began, stop and Execution.ctx are set when the lease takes a slot. From then on, it counts as begun.
+	// began, Execution.stop and Execution.ctx are set when the lease takes a slot. From then on, it counts as begun.
 	began time.Time
-	stop  context.CancelCauseFunc
 	// claiming means that the handler must wait for a start claim. Once it may be called, began moves on by claimTime.
 	claiming  bool
 	claimTime time.Duration
@@ -143,6 +141,8 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 			client:       s.client,
 			draining:     s.drainBegun,
 			hasEntries:   message.JournalEntries[id] > 0,
+			isDetailed:   message.HasDetailedJournals,
+			retry:        kind.Retry,
 		}}
 		// Without a claim, the snooze for an unknown handler uses up no attempt.
 		if kind.AtMostOnceGraceMs > 0 && s.handlers[l.Handler] != nil {

@@ -68,3 +68,24 @@ func TestAnInvalidSleepNamesItsField(t *testing.T) {
 		equal(t, []any{errors.Is(err, ErrInvalidField), as[*Error](err).Field, d.Failure().Permanent}, []any{true, field, true})
 	}
 }
+
+func TestASleepDoesNotTakeAnothersEntry(t *testing.T) {
+	ctx, d := t.Context(), &deployments{}
+	days := func() error { return d.Sleep(ctx, 72*time.Hour) }
+	for _, c := range []struct {
+		changed func() error
+		want    error
+	}{
+		{func() error { return d.Sleep(ctx, time.Hour) }, nil},
+		{func() error { return cmp.Or(days(), days()) }, nil},
+		{func() error { return d.Sleep(ctx, 72*time.Hour, SleepName("trial")) }, ErrJournalMismatch},
+		{func() error { return d.SleepUntil(ctx, time.Now()) }, ErrJournalMismatch},
+		{func() error { return cmp.Or(d.Sleep(ctx, time.Minute), days()) }, ErrJournalMismatch},
+	} {
+		equal(t, d.attempt(ctx, days), ErrSuspended)
+		equal(t, errors.Is(d.resume(ctx, c.changed), c.want), true)
+	}
+	d.lacksPolicy = true
+	equal(t, d.attempt(ctx, days), ErrSuspended)
+	equal(t, d.attempt(ctx, func() error { return d.SleepUntil(ctx, time.Now(), SleepName("trial")) }), nil)
+}

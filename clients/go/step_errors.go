@@ -16,7 +16,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -93,6 +92,10 @@ type errorDetails struct {
 	PauseMs *int64 `json:"pause_ms,omitempty"`
 	// LastTry stores call.isLastTry, under the key that the other SDKs use.
 	LastTry bool `json:"last_try,omitempty"`
+	// Exhausted stores call.isExhausted.
+	Exhausted bool `json:"go_exhausted,omitempty"`
+	// Spared means that the failure has used up no try, because a circuit breaker was open.
+	Spared bool `json:"spared,omitempty"`
 }
 
 type errorPart struct {
@@ -122,21 +125,13 @@ var wellKnownErrors = []error{
 	context.DeadlineExceeded, context.Canceled, errors.ErrUnsupported, fs.ErrNotExist, fs.ErrExist, fs.ErrPermission,
 }
 
-// recordPausedError describes a try's error. No handler gets it, so the details need nothing but the pause.
-func recordPausedError(err error, pause time.Duration, tokens *tokenSource) *pb.StepError {
-	failure := failureOf(err, tokens)
-	details := fmt.Appendf(nil, `{"pause_ms":%d}`, pause.Milliseconds())
-	return &pb.StepError{Message: failure.Error, ErrorClass: failure.ErrorClass, Details: details}
-}
-
-func recordError(err error, panicked, isLastTry bool, tokens *tokenSource) *pb.StepError {
+// recordError describes an error. The details already say what the try has meant for its step.
+func recordError(err error, details errorDetails, tokens *tokenSource) *pb.StepError {
 	failure, annotations, tree := failureOf(err, tokens), &pb.Failure{}, errorTree{tokens: tokens}
 	describe(err, annotations)
 	tree.add(err)
-	details := errorDetails{
-		Parts: tree.parts, HasClass: annotations.ErrorClass != "", Types: failure.ErrorBases,
-		Permanent: failure.Permanent, RetryAfterMs: failure.RetryAfterMs, Panicked: panicked, LastTry: isLastTry,
-	}
+	details.Parts, details.HasClass, details.Types = tree.parts, annotations.ErrorClass != "", failure.ErrorBases
+	details.Permanent, details.RetryAfterMs = failure.Permanent, failure.RetryAfterMs
 	if !details.HasClass {
 		details.Types = slices.Insert(details.Types, 0, failure.ErrorClass)
 	}

@@ -42,7 +42,7 @@ func (e *httpError) Is(target error) bool { return target == errDeclined && e.St
 func (e *httpError) StatusCode() int      { return e.Status }
 
 func remembered(err error) error {
-	return rebuildError("step", recordError(err, false, false, &tokenSource{}))
+	return rebuildError("step", recordError(err, errorDetails{}, &tokenSource{}))
 }
 
 func as[T any](err error) (target T) {
@@ -94,7 +94,7 @@ func TestARememberedErrorKeepsItsExportedFields(t *testing.T) {
 func TestAnOversizedErrorKeepsWhatFits(t *testing.T) {
 	large := &bankError{codeError: codeError{51}, Body: strings.Repeat("<", 20_000)}
 	large.Cause = large
-	record := recordError(errors.Join(fmt.Errorf("%s: %w", large.Body, errDeclined), large), false, false, &tokenSource{})
+	record := recordError(errors.Join(fmt.Errorf("%s: %w", large.Body, errDeclined), large), errorDetails{}, &tokenSource{})
 	err := rebuildError("step", record)
 	equal(t, len(record.Details) <= maxDetailsBytes, true)
 	equal(t, errors.Is(err, errDeclined), true)

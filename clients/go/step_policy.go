@@ -34,11 +34,16 @@ func newStepPolicy(options []Option) (*stepPolicy, error) {
 	for _, option := range options {
 		option(request)
 	}
-	p := &stepPolicy{RetryPolicy: retryPolicy(request), initialBackoff: defaultBackoff}
-	if !proto.Equal(request, &pb.CreateJobRequest{Job: &pb.Job{Retry: p.RetryPolicy}}) {
+	given := retryPolicy(request)
+	if !proto.Equal(request, &pb.CreateJobRequest{Job: &pb.Job{Retry: given}}) {
 		return nil, invalid("policy", "takes only options that set a retry policy, such as Retry, MaxBackoff and NonRetryable")
 	}
-	p.RetryPolicy = withDefault(p.RetryPolicy)
+	p := stepPolicyOf(given)
+	return p, p.check()
+}
+
+func stepPolicyOf(given *pb.RetryPolicy) *stepPolicy {
+	p := &stepPolicy{RetryPolicy: proto.CloneOf(withDefault(given)), initialBackoff: defaultBackoff}
 	p.MaxAttempts, p.Multiplier = cmp.Or(p.MaxAttempts, defaultMaxAttempts), cmp.Or(p.Multiplier, defaultMultiplier)
 	if p.InitialBackoff != nil {
 		p.initialBackoff = p.InitialBackoff.AsDuration()
@@ -47,7 +52,7 @@ func newStepPolicy(options []Option) (*stepPolicy, error) {
 	if p.MaxBackoff != nil {
 		p.maxBackoff = p.MaxBackoff.AsDuration()
 	}
-	return p, p.check()
+	return p
 }
 
 // withDefault gives a policy that names neither attempts nor backoff those of a job's usual default.
@@ -86,17 +91,20 @@ func (p *stepPolicy) check() error {
 	return nil
 }
 
-// pauseAfter returns the pause after a failed try, and whether another try follows. The try is included in failedTries,
-// and the first one began the elapsed time ago.
-func (p *stepPolicy) pauseAfter(failure *pb.Failure, failedTries uint32, elapsed time.Duration) (time.Duration, bool) {
-	matches := func(class string) bool {
-		return class == failure.ErrorClass || slices.Contains(failure.ErrorBases, class)
-	}
-	if failure.Permanent || failedTries >= p.MaxAttempts || slices.ContainsFunc(p.NonRetryableErrors, matches) {
+// pauseAfter returns the pause after a failed try, which t does not count yet, and whether another try follows.
+func (p *stepPolicy) pauseAfter(failure *pb.Failure, t *tries, isSpared bool) (time.Duration, bool) {
+	if !p.mayRetry(failure) {
 		return 0, false
 	}
-	pause := cmp.Or(time.Duration(failure.RetryAfterMs)*time.Millisecond, p.backoff(failedTries))
-	return pause, p.MaxElapsed == nil || elapsed+pause <= p.MaxElapsed.AsDuration()
+	pause := cmp.Or(time.Duration(failure.RetryAfterMs)*time.Millisecond, p.backoff(t.failed+1))
+	hasTime := p.MaxElapsed == nil || time.Since(t.began)+pause <= p.MaxElapsed.AsDuration()
+	return pause, isSpared || hasTime && t.failed-t.spared+1 < p.MaxAttempts
+}
+
+func (p *stepPolicy) mayRetry(failure *pb.Failure) bool {
+	return !failure.Permanent && !slices.ContainsFunc(p.NonRetryableErrors, func(class string) bool {
+		return class == failure.ErrorClass || slices.Contains(failure.ErrorBases, class)
+	})
 }
 
 func (p *stepPolicy) backoff(failedTries uint32) time.Duration {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	pb "raftsched/raftschedv1"
@@ -13,24 +12,15 @@ import (
 // These errors lead from one try of a step to its loop of tries. No handler gets them.
 var (
 	errPaused  = errors.New("the try's failure is recorded with a pause")
-	errDrained = errors.New("a drain has ended the step's pause")
+	errSnoozed = errors.New("the try has snoozed, and the step pauses in place")
 )
 
 // errAbandoned goes to a goroutine that has outlived its handler. No step records it, so the step stays open (J14).
 var errAbandoned = errors.New("the handler has returned, so the step gets no further try in this run")
 
-// RunStepWithRetry is like [RunStep], and tries the step again by its own retry policy before the handler gets an error.
-// The policy consists of the options [Retry], [MaxBackoff] and [NonRetryable], or of any other [Option] that sets only
-// Job.Retry. It has a job's defaults.
-//
-// Between two tries the execution sleeps, so the call returns [ErrSuspended] as [Execution.Sleep] does. Beside concurrent
-// steps and with [AtMostOnce], the call blocks during the pause instead, and keeps its slot.
-//
-// An error with [RetryAfter] uses a try and sets the next pause. A [Snooze] sets the pause and uses no try. A panic
-// counts as an error of the class "panic". If the handler returns the last try's error, the job's policy adds no tries.
-//
-// No try begins after ctx has ended or the handler has returned. To limit the time of each try, derive a context
-// inside work.
+// RunStepWithRetry is like [RunStep], with a retry policy that replaces the job's whole policy for this step. It
+// consists of the options [Retry], [MaxBackoff] and [NonRetryable], or of any other [Option] that sets only Job.Retry.
+// It has a job's defaults. A panic of the last try arrives as an error of the class "panic".
 func RunStepWithRetry[T any](ctx context.Context, e *Execution, name string, work func() (T, error), policy ...Option) (result T, err error) {
 	checked, err := newStepPolicy(policy)
 	if err != nil {
@@ -48,99 +38,112 @@ func RunStepWithRetry[T any](ctx context.Context, e *Execution, name string, wor
 
 // tries is the state of one call of a step, over all its tries (J14). Only the call's goroutine uses it.
 type tries struct {
-	// policy is nil for a step without one, which still follows the pauses in its journal.
+	// policy is nil for a step that follows its job's.
 	policy *stepPolicy
-	// failed counts the tries that have failed, in this run and in the journal. began is the start of the first.
-	failed uint32
-	began  time.Time
-	// pause follows the try that has returned errPaused.
+	// failed counts the tries that have failed, in this run and in the journal, and spared those of them that have used
+	// up no try. began is the start of the first.
+	failed, spared uint32
+	began          time.Time
+	// last is the error of the latest try that was followed by a pause, and pause is what is left of that.
+	last  *StepError
 	pause time.Duration
 }
 
 // step returns the step's result as JSON, after as many tries as the journal and then the policy call for.
 func (c *call) step(ctx context.Context, policy *stepPolicy, work func() (any, error)) ([]byte, error) {
 	t := &tries{policy: policy, began: time.Now()}
-	if isSettled(c.entry) {
+	if pausedError(c.entry) != nil {
 		t.began = c.entry.StartTime.AsTime()
 	}
 	for {
-		if pause, found := recordedPause(c.entry); found {
-			t.pause = pause
-			t.failed++
+		failure := pausedError(c.entry)
+		if failure != nil {
+			t.notePause(failure, time.Since(c.entry.EndTime.AsTime()))
 		} else if isSettled(c.entry) {
 			return c.recall()
-		} else if stored, err := c.attempt(ctx, t, work); err == errDrained {
-			return nil, c.leaveForDrain()
+		} else if stored, err := c.attempt(ctx, t, work); err == errSnoozed {
+			if err := c.pauseInPlace(ctx, t); err != nil {
+				return nil, err
+			}
+			continue
 		} else if err != errPaused {
 			return stored, err
 		}
-		if err := c.sleepBeforeNextTry(t.pause); err != nil {
+		if err := c.awaitNextTry(ctx, t); err != nil {
 			return nil, err
 		}
-		if c.hasReturned() {
-			return nil, errAbandoned
-		}
 	}
 }
 
-// recordedPause returns the pause after a settled failure, if the journal has one.
-func recordedPause(entry *pb.JournalEntry) (time.Duration, bool) {
-	if entry.GetOutcome() != entryFailed || !entry.Handled {
-		return 0, false
+// notePause counts a failure that is recorded with a pause, of which some time has passed.
+func (t *tries) notePause(failure *StepError, passed time.Duration) {
+	t.last, t.pause = failure, time.Duration(*failure.details.PauseMs)*time.Millisecond-max(passed, 0)
+	if t.failed++; failure.details.Spared {
+		t.spared++
 	}
-	pauseMs := rebuildError(entry.Name, entry.Error).details.PauseMs
-	if pauseMs == nil {
-		return 0, false
-	}
-	return time.Duration(*pauseMs) * time.Millisecond, true
 }
 
-// tryUnderClaim calls the step's function, and calls it again after each pause in place. It records the last error.
-func (c *call) tryUnderClaim(ctx context.Context, t *tries, work func() (any, error)) (any, error) {
-	e, tokens := c.e, c.e.client.config.tokens
-	for {
-		value, err := c.perform(work)
-		if err == nil {
-			return value, nil
+// pausedError returns an entry's error if another try follows it, and otherwise nil.
+func pausedError(entry *pb.JournalEntry) *StepError {
+	if entry.GetType() == stepEntry && entry.Outcome == entryFailed {
+		if failure := rebuildError(entry.Name, entry.Error); failure.details.PauseMs != nil {
+			return failure
 		}
-		if t.policy == nil || ctx.Err() != nil || e.stoppedBy() != nil || e.endedBy() != nil {
-			return nil, c.fail(err, false)
+	}
+	return nil
+}
+
+// failTry decides whether another try follows an error, and records that.
+func (c *call) failTry(ctx context.Context, t *tries, err error, panicked, isSpared bool) error {
+	e, tokens, policy := c.e, c.e.client.config.tokens, t.policy
+	if policy == nil && e.retry != nil {
+		policy = stepPolicyOf(e.retry)
+	}
+	if policy == nil || ctx.Err() != nil || e.stoppedBy() != nil || e.endedBy() != nil {
+		return c.fail(err, panicked)
+	}
+	failure := failureOf(err, tokens)
+	if failure.Snooze {
+		if c.beginPause(ctx) {
+			return c.end(err)
 		}
-		failure := failureOf(err, tokens)
-		pause, goesOn := time.Duration(failure.RetryAfterMs)*time.Millisecond, true
-		if !failure.Snooze {
-			t.failed++
-			pause, goesOn = t.policy.pauseAfter(failure, t.failed, time.Since(t.began))
-		}
-		if goesOn && !failure.Snooze {
-			e.client.logger.Warn("a try of a step has failed", "handler", e.Handler, "job", e.JobID, "step", c.id.name,
-				"try", t.failed, "pause", pause, "error", failure.Error)
-		}
-		switch {
-		case !goesOn:
-			// Whether the error is permanent depends on the handler's later calls; see comesFromLastTry.
-			c.isLastTry = true
-			return nil, c.fail(err, false)
-		case c.hasReturned():
-			return nil, errAbandoned
-		case !c.beginPause():
-			if err := c.pauseInPlace(ctx, pause, err); err != nil {
-				return nil, err
-			}
-		case failure.Snooze:
-			return nil, c.end(err)
-		default:
-			t.pause = pause
-			return nil, cmp.Or(c.complete(nil, c.stepCall(recordPausedError(err, pause, tokens), false)), errPaused)
-		}
+		t.pause = time.Duration(failure.RetryAfterMs) * time.Millisecond
+		t.last = cmp.Or(t.last, &StepError{Step: c.id.name, Class: "raftsched.Snooze", Message: failure.Error})
+		return errSnoozed
+	}
+	isSpared = isSpared && e.grace == 0
+	pause, goesOn := policy.pauseAfter(failure, t, isSpared)
+	if !goesOn || c.hasGivenUp() {
+		c.isLastTry, c.isExhausted = true, policy.mayRetry(failure)
+		return c.fail(err, panicked)
+	}
+	e.client.logger.Warn("a try of a step has failed", "handler", e.Handler, "job", e.JobID, "step", c.id.name,
+		"try", t.failed+1, "pause", pause, "error", failure.Error)
+	// From here on, no call can make this entry concurrent if a sleep follows it.
+	c.beginPause(ctx)
+	pauseMs, step := pause.Milliseconds(), c.stepCall()
+	step.Error = recordError(err, errorDetails{Panicked: panicked, PauseMs: &pauseMs, Spared: isSpared}, tokens)
+	step.IsRetried = e.isDetailed
+	t.notePause(rebuildError(c.id.name, step.Error), 0)
+	return cmp.Or(c.complete(nil, step), errPaused)
+}
+
+func (c *call) hasGivenUp() bool {
+	select {
+	case <-c.givesUp:
+		return true
+	default:
+		return false
 	}
 }
 
 // beginPause reports whether the execution may be suspended for the step's pause. If so, it holds back new calls.
-func (c *call) beginPause() bool {
+func (c *call) beginPause(ctx context.Context) bool {
+	_, isBounded := c.e.ownDeadline(ctx)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.e.grace > 0 || c.hasOverlapped() {
+	if !c.e.mayStartAgain() || c.hasOverlapped() || isBounded {
+		c.endPause()
 		return false
 	}
 	c.pausing = c
@@ -155,42 +158,62 @@ func (c *call) endPause() {
 	}
 }
 
-// sleepBeforeNextTry follows a failure that is recorded with a pause, and moves the call to the next try's entry. An
-// error ends the run, so that the handler cannot mistake it for the step's.
-func (c *call) sleepBeforeNextTry(pause time.Duration) error {
-	signal := sleepSignal + "/" + c.id.name
+// awaitNextTry follows a failure that is recorded with a pause, and moves the call to the next try's entry. An error
+// ends the run, so that the handler cannot mistake it for the step's.
+func (c *call) awaitNextTry(ctx context.Context, t *tries) error {
+	signal, next := sleepSignal+"/"+c.id.name, c.id
 	sleep := &call{flow: c.flow, id: waitID([]string{signal}, 0, false)}
 	sleep.id.repeat = c.id.repeat
-	c.locked(func() { sleep.entry = c.journal.reach(sleep.id) })
-	if !isSettled(sleep.entry) {
+	next.repeat++
+	var hasNext bool
+	c.locked(func() {
+		sleep.entry = c.journal.reach(sleep.id)
+		_, hasNext = c.journal.positions[next]
+	})
+	switch {
+	case hasNext || isSettled(sleep.entry):
+	case sleep.entry != nil || c.beginPause(ctx):
+		if c.hasReturned() {
+			return errAbandoned
+		}
 		if err := c.compareSend(sleep.id); err != nil {
 			return err
 		}
-		if _, err := sleep.checkWait(c.e.ctx, c.e.sleepRequest(signal, pause)); err != nil {
+		if _, err := sleep.checkWait(c.e.ctx, c.e.sleepRequest(signal, t.pause)); err != nil {
 			return c.end(err)
+		}
+	default:
+		if err := c.pauseInPlace(ctx, t); err != nil {
+			return err
 		}
 	}
 	c.locked(func() {
-		c.id.repeat++
+		c.id = next
 		c.repeats[callID{entryType: stepEntry, name: c.id.name}]++
-		c.entry = c.journal.reach(c.id)
+		c.overlaps, c.entry = c.hasOverlapped(), c.journal.reach(c.id)
 		c.failures.calls++
-		if _, found := recordedPause(c.entry); !found {
+		if pausedError(c.entry) == nil {
 			c.endPause()
 		}
 	})
-	if isSettled(c.entry) {
+	switch {
+	case isSettled(c.entry):
 		return nil
+	case c.hasReturned():
+		return errAbandoned
 	}
 	return c.compareSend(c.id)
 }
 
-// pauseInPlace blocks for the pause after a try's error. It returns nil if the next try may begin.
-func (c *call) pauseInPlace(ctx context.Context, pause time.Duration, last error) error {
-	e := c.e
+// pauseInPlace blocks for the pause after a try. It returns nil if the step may be claimed again.
+func (c *call) pauseInPlace(ctx context.Context, t *tries) error {
+	e, pause := c.e, t.pause
+	if e.client.harness != nil && t.policy == nil {
+		// A job's default policy would hold a test up for most of an hour.
+		pause = 0
+	}
 	var draining <-chan struct{}
-	// A run that starts at most once cannot move to another worker.
-	if e.grace == 0 {
+	if e.mayStartAgain() {
 		draining = e.draining
 	}
 	select {
@@ -199,6 +222,7 @@ func (c *call) pauseInPlace(ctx context.Context, pause time.Duration, last error
 	case <-e.ctx.Done():
 	case <-c.over:
 	case <-c.returned:
+	case <-c.givesUp:
 	case <-draining:
 	}
 	switch cause := cmp.Or(e.endedBy(), e.stoppedBy()); {
@@ -207,15 +231,8 @@ func (c *call) pauseInPlace(ctx context.Context, pause time.Duration, last error
 	case cause != nil:
 		return c.end(cause)
 	case draining != nil && e.isDraining():
-		return errDrained
-	case ctx.Err() != nil:
-		return c.fail(fmt.Errorf("%w in the pause after: %v", ctx.Err(), last), false)
+		c.locked(c.handOver)
+		return c.end(errReleased)
 	}
 	return nil
-}
-
-// leaveForDrain ends the run for a step that is no longer working (J5).
-func (c *call) leaveForDrain() error {
-	c.locked(c.handOver)
-	return c.end(errReleased)
 }

@@ -124,7 +124,7 @@ func TestZeroAttemptsAreRefusedInsteadOfSelectingTheDefault(t *testing.T) {
 }
 
 func TestTheJournalDecidesIfTheCodeLosesOrGainsAPolicy(t *testing.T) {
-	ctx, lost, gained := t.Context(), &deployments{}, &deployments{}
+	ctx, lost, gained := t.Context(), &deployments{lacksPolicy: true}, &deployments{lacksPolicy: true}
 	equal(t, lost.attempt(ctx, func() error { return lost.retry("card", alwaysDown) }), ErrSuspended)
 	equal(t, lost.attempt(ctx, func() error { return lost.do("card", nil) }), nil)
 	equal(t, lost.effects, []string{"card", "card"})
@@ -174,7 +174,7 @@ func TestAStepPausesInPlaceIfTheExecutionCannotSleep(t *testing.T) {
 			equal(t, []any{errors.Is(err, errDeclined), d.Failure().Permanent}, []any{true, true})
 			equal(t, time.Since(began), time.Hour+3*time.Second)
 			last := d.Journal()[len(d.Journal())-1]
-			equal(t, []any{last.Name, last.Repeat, last.Error.Message}, []any{"card", uint32(0), errDeclined.Error()})
+			equal(t, []any{last.Name, last.Repeat, last.Error.Message}, []any{"card", uint32(2), errDeclined.Error()})
 		})
 	}
 }
@@ -199,7 +199,7 @@ func TestADrainOrAStopEndsAPauseInPlace(t *testing.T) {
 					return d.retry("card", alwaysDown, Retry(2, time.Hour))
 				})
 			}), want)
-			equal(t, []any{len(d.effects), d.Journal()[1].Outcome}, []any{2, entryPending})
+			equal(t, []any{len(d.effects), d.Journal()[1].Outcome}, []any{2, entryFailed})
 		})
 	}
 }
@@ -243,7 +243,7 @@ type hookedError func()
 
 func (hook hookedError) Error() string { hook(); return "down" }
 
-func TestAHandlersFinalErrorIsPermanentAndNamesTheOption(t *testing.T) {
+func TestAHandlersFinalErrorIsPermanentAndSaysWhy(t *testing.T) {
 	long := WithClass(errors.New(strings.Repeat("x", 5000)), "bank.Down")
 	for _, c := range []struct {
 		final bool
@@ -253,17 +253,17 @@ func TestAHandlersFinalErrorIsPermanentAndNamesTheOption(t *testing.T) {
 		{false, func(d *deployments, err error) error { return err }},
 		{false, func(d *deployments, err error) error { return errors.Join(err, d.do("undo", io.EOF)) }},
 	} {
-		d := &deployments{}
+		d := &deployments{lacksPolicy: true}
 		d.attempt(t.Context(), func() error { return c.then(d, d.do("card", long)) })
 		failure := d.Failure()
-		equal(t, []any{failure.Permanent, strings.Contains(failure.Error, "RunStepWithRetry")}, []any{c.final, c.final})
+		equal(t, []any{failure.Permanent, strings.Contains(failure.Error, "went on after it")}, []any{c.final, c.final})
 		equal(t, failure.ErrorClass, "bank.Down")
 	}
 }
 
 func TestAFailedCompensationIsRetriedAlthoughItWrapsALastTrysError(t *testing.T) {
 	for _, undone := range []bool{false, true} {
-		d := &deployments{}
+		d := &deployments{lacksPolicy: true}
 		d.attempt(t.Context(), func() error {
 			err := d.retry("card", alwaysDown, Retry(1, 0))
 			if undone {
@@ -273,4 +273,112 @@ func TestAFailedCompensationIsRetriedAlthoughItWrapsALastTrysError(t *testing.T)
 		})
 		equal(t, d.Failure().Permanent, undone)
 	}
+}
+
+func TestAStepFollowsItsJobsPolicy(t *testing.T) {
+	card := failing(io.EOF)
+	startFlow(t, func(ctx context.Context, f *liveFlow) error {
+		if err := f.step("card", card); err != nil {
+			return cmp.Or(f.do("refund", nil), err)
+		}
+		return nil
+	}).succeedsWith("card", "card")
+}
+
+func TestAnotherErrorAfterTheLastTryGivesTheStepNoMoreTries(t *testing.T) {
+	for _, wraps := range []bool{false, true} {
+		d := &deployments{}
+		d.resume(t.Context(), func() error {
+			if err := d.step("card", alwaysDown); wraps {
+				return fmt.Errorf("pay: %w", err)
+			}
+			return errDeclined
+		})
+		equal(t, []any{len(d.effects), d.Failure().Permanent}, []any{10, true})
+		equal(t, slices.Contains(d.Failure().ErrorBases, lastAttemptClass), wraps)
+	}
+}
+
+func TestASparedTryUsesNoneUp(t *testing.T) {
+	policy, failure := must(newStepPolicy([]Option{Retry(2, time.Second)})), &pb.Failure{}
+	pause, goesOn := policy.pauseAfter(failure, &tries{failed: 3, spared: 3}, false)
+	equal(t, []any{pause, goesOn}, []any{8 * time.Second, true})
+	for _, isSpared := range []bool{false, true} {
+		_, goesOn = policy.pauseAfter(failure, &tries{failed: 1}, isSpared)
+		equal(t, goesOn, isSpared)
+	}
+}
+
+func TestALaterRunCountsTheTriesThatPausedInPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, began, tried := &deployments{}, time.Now(), []time.Duration{}
+		code := func() error {
+			return d.beside(func() error {
+				return d.retry("card", func() error { tried = append(tried, time.Since(began)); return io.EOF }, Retry(3, time.Hour))
+			})
+		}
+		time.AfterFunc(90*time.Minute, d.Drain)
+		equal(t, d.attempt(t.Context(), code), errReleased)
+		equal(t, errors.Is(d.attempt(t.Context(), code), io.EOF), true)
+		equal(t, tried, []time.Duration{0, time.Hour, 2 * time.Hour})
+	})
+}
+
+func TestNoTryOvertakesACompensationInAnyRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &deployments{}
+		equal(t, d.resume(t.Context(), func() error {
+			ended := make(chan error, 3)
+			for name, takes := range map[string]time.Duration{"hotel": time.Second, "car": time.Minute, "flight": 2 * time.Second} {
+				go func() {
+					_, err := RunStepWithRetry(d.ctx, d.Execution, name, func() (any, error) {
+						time.Sleep(takes)
+						d.flow.Load().locked(func() { d.effects = append(d.effects, name) })
+						return nil, WithClass(io.EOF, name)
+					}, Retry(5, time.Hour), NonRetryable("flight"))
+					ended <- err
+				}()
+			}
+			equal(t, as[*StepError](<-ended).Step, "flight")
+			err := d.do("refund", nil)
+			equal(t, []bool{errors.Is(<-ended, io.EOF), errors.Is(<-ended, io.EOF)}, []bool{true, true})
+			return cmp.Or(err, d.Sleep(d.ctx, 24*time.Hour))
+		}), nil)
+		equal(t, d.effects, []string{"hotel", "flight", "car", "refund"})
+	})
+}
+
+func TestStepsKeepTheirTriesWhileTheHandlerWaitsForAll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, ended, hotel := &deployments{}, make(chan error), failing(io.EOF, io.EOF)
+		d.attempt(t.Context(), func() error {
+			go func() {
+				ended <- d.step("flight", func() error { time.Sleep(time.Second); return Permanent(errDeclined) })
+			}()
+			synctest.Wait()
+			equal(t, d.retry("hotel", hotel, Retry(3, time.Hour)), nil)
+			return <-ended
+		})
+		equal(t, d.effects, []string{"flight", "hotel", "hotel", "hotel"})
+	})
+}
+
+func TestTheHandlersOwnDeadlineSpansTheTriesAndIsRefusedAroundASleep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		// A deadline that the handler has not set is no obstacle.
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		d := &deployments{}
+		err := d.resume(ctx, func() error {
+			if err := d.Sleep(d.ctx, 2*time.Hour); err != nil {
+				return err
+			}
+			limited, cancel := context.WithTimeout(d.ctx, time.Minute)
+			defer cancel()
+			_, err := RunStepWithRetry(limited, d.Execution, "card", func() (int, error) { return 0, io.EOF }, Retry(9, time.Hour))
+			equal(t, errors.Is(err, context.DeadlineExceeded), true)
+			return d.Sleep(limited, time.Hour)
+		})
+		equal(t, []any{as[*Error](err).Field, d.Failure().Permanent}, []any{"ctx", true})
+	})
 }

@@ -3,7 +3,6 @@ package raftsched
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"reflect"
 	"runtime"
@@ -17,15 +16,23 @@ const jsonNull = "null"
 // RunStep calls work, and remembers its result as JSON. When the handler starts again after a wait, a failure or a
 // replay, RunStep returns that result instead. Work that was interrupted is called again.
 //
-// Work that has failed is called again too, unless the handler went on to another step, spawn, wait or cancel. Later
-// runs then get the error again. It is a [*StepError] in every run.
+// Work that fails or panics is tried again by the job's retry policy, and the handler gets only the last try's error, as
+// a [*StepError]. An error that is [Permanent] or [NonRetryable] arrives at once. If the handler then goes on to another
+// step, spawn, wait or cancel, later runs get the same error. Otherwise a replay calls work once more.
+//
+// Between two tries the execution sleeps, so the call returns [ErrSuspended] as [Execution.Sleep] does. It blocks during
+// the pause instead beside concurrent steps, with [AtMostOnce], after the handler has created a job outside a step, and
+// if the handler has given ctx a deadline. No try begins after ctx has ended or the handler has returned. To limit the
+// time of each try, derive a context inside work.
+//
+// An error with [RetryAfter] uses a try and sets the next pause. A [Snooze] sets the pause and uses no try.
 //
 // Each step of a handler needs its own name. Spawns and waits are refused during a step. No step begins after a stop,
 // while the worker drains, or inside another step or spawn. RunStep then ends the run, as it does if the
 // step's outcome cannot be stored: further calls return the same error, and the worker reports it whatever the handler
 // returns.
 //
-// To try a step again before the handler gets its error, use [RunStepWithRetry].
+// To give a step its own policy, use [RunStepWithRetry].
 func RunStep[T any](ctx context.Context, e *Execution, name string, work func() (T, error)) (result T, err error) {
 	return runStep(ctx, e, name, nil, work)
 }
@@ -35,16 +42,20 @@ func runStep[T any](ctx context.Context, e *Execution, name string, policy *step
 		return result, err
 	}
 	err = e.inFlow(callID{entryType: stepEntry, name: name}, func(c *call) error {
+		defer c.awaitTurn()
 		stored, err := c.step(ctx, policy, func() (any, error) {
 			value, err := work()
 			// Behind a pointer, a string or a []byte is JSON too.
 			return &value, err
 		})
+		if failure, ok := err.(*StepError); ok && failure.details.Panicked {
+			panic(failure)
+		}
 		if err != nil {
 			return err
 		}
 		c.locked(func() { delete(c.latest, subjectOf(c.id)) })
-		// A lost result is null, which decode would give to a string as text.
+		// A stored journal may have null for a lost result, which decode would give to a string as text.
 		if _, isText := any(&result).(*string); isText && string(stored) == jsonNull {
 			return nil
 		}
@@ -65,14 +76,16 @@ func (c *call) attempt(ctx context.Context, t *tries, work func() (any, error)) 
 		return nil, err
 	}
 	defer release()
-	if ctx.Err() == context.Canceled {
+	if ctx.Err() == context.Canceled && t.last == nil {
 		// The handler has given the step up, perhaps for another step's error. A claim would flag that error as handled.
 		return nil, ctx.Err()
 	}
+	step := c.stepCall()
+	step.UsesOwnKey = e.isDetailed
 	// The handler's own deadline must fail the step, and not its claim.
 	claim, err := pb.NewDedupServiceClient(e.client).Claim(e.ctx, &pb.ClaimRequest{
 		Namespace: e.Namespace, Key: c.stepKey(), Token: e.Token, ExecutionId: e.ID, KeepWhileUnfinished: true,
-		Step: c.stepCall(nil, false),
+		Step: step,
 	})
 	if err := cmp.Or(e.stoppedBy(), permanentIfRefused(err)); err != nil {
 		return nil, c.end(err)
@@ -83,23 +96,30 @@ func (c *call) attempt(ctx context.Context, t *tries, work func() (any, error)) 
 		return claim.Result, nil
 	case !claim.Claimed:
 		return nil, c.end(fmt.Errorf("%w %q", ErrKeyBusy, c.stepKey()))
+	case t.last != nil && c.hasGivenUp():
+		// This entry tells later runs that no try follows the pause.
+		c.isLastTry, c.isExhausted = true, true
+		return nil, c.fail(t.last, t.last.details.Panicked)
+	case t.last != nil && ctx.Err() != nil:
+		return nil, c.fail(fmt.Errorf("%w in the pause after: %v", ctx.Err(), t.last), false)
 	case ctx.Err() != nil:
 		return nil, c.fail(ctx.Err(), false)
 	}
-	value, err := c.tryUnderClaim(ctx, t, work)
+	value, panicked, err := c.perform(claim.StepKey, work)
 	if err != nil {
-		return nil, err
+		return nil, c.failTry(ctx, t, err, panicked, claim.IsSpared)
 	}
 	stored, err := encodeResult(value, maxStepBytes)
-	if err != nil {
-		record := recordError(err, false, false, e.client.config.tokens)
-		return nil, c.end(cmp.Or(c.complete([]byte(jsonNull), c.stepCall(record, true)), c.resultLost(err)))
+	if step = c.stepCall(); err != nil {
+		step.Error, step.ResultLost = recordError(err, errorDetails{}, e.client.config.tokens), true
+		return nil, c.end(cmp.Or(c.complete([]byte(jsonNull), step), c.resultLost(err)))
 	}
-	return stored.bytes, c.complete(stored.bytes, c.stepCall(nil, false))
+	return stored.bytes, c.completeLast(stored.bytes, nil)
 }
 
 // recall answers a step from its settled entry.
 func (c *call) recall() ([]byte, error) {
+	c.takeRememberedTurn()
 	if c.entry.Outcome == entryDone {
 		return c.entry.Value, nil
 	}
@@ -107,34 +127,33 @@ func (c *call) recall() ([]byte, error) {
 	if c.entry.Outcome == entryResultLost {
 		return nil, c.end(c.resultLost(err))
 	}
-	c.isLastTry = err.details.LastTry
+	c.isLastTry, c.isExhausted = err.details.LastTry, err.details.Exhausted
 	c.noteStepError(err)
-	if err.details.Panicked {
-		panic(err)
-	}
 	return nil, err
 }
 
-// perform calls a step's function. It records a panic, since the handler may recover and go on.
-func (c *call) perform(work func() (any, error)) (any, error) {
+// perform calls a step's function, with the step's idempotency key.
+func (c *call) perform(key string, work func() (any, error)) (value any, panicked bool, err error) {
+	goroutine := goroutineID()
+	c.locked(func() { c.performing[goroutine] = key })
 	defer func() {
-		if value := recover(); value != nil {
-			// If the panic cannot be recorded, that error ends the run.
-			_ = c.fail(panicError(value), true)
-			panic(value)
+		c.locked(func() { delete(c.performing, goroutine) })
+		if thrown := recover(); thrown != nil {
+			panicked, err = true, panicError(thrown)
 		}
 	}()
-	return work()
+	value, err = work()
+	return value, false, err
 }
 
 // fail records a step's error, and returns the error for the handler.
 func (c *call) fail(err error, panicked bool) error {
 	e, tokens := c.e, c.e.client.config.tokens
-	if e.stoppedBy() != nil || e.endedBy() != nil || e.isSnooze(err) || errors.Is(err, errAbandoned) {
+	if e.stoppedBy() != nil || e.endedBy() != nil || e.isSnooze(err) {
 		return err
 	}
-	record := recordError(err, panicked, c.isLastTry, tokens)
-	if err := c.complete(nil, c.stepCall(record, false)); err != nil {
+	record := recordError(err, errorDetails{Panicked: panicked, LastTry: c.isLastTry, Exhausted: c.isExhausted}, tokens)
+	if err := c.completeLast(nil, record); err != nil {
 		return err
 	}
 	rebuilt := rebuildError(c.id.name, record)
@@ -144,14 +163,24 @@ func (c *call) fail(err error, panicked bool) error {
 
 func (c *call) noteStepError(err error) {
 	outcome := callOutcome{step: c.id.name, err: err, concurrent: c.isConcurrent(), remembered: isSettled(c.entry)}
-	outcome.isLastTry = c.isLastTry
+	outcome.isLastTry, outcome.isExhausted = c.isLastTry, c.isExhausted
 	c.locked(func() {
+		c.hasFailed = true
 		c.repeats[callID{entryType: stepEntry, name: c.id.name}]++
 		c.latest[subjectOf(c.id)] = c.failures.add(outcome)
 	})
 }
 
-// complete stores a step's outcome, even if the handler was stopped. An error ends the run.
+// completeLast stores the outcome that the handler will get.
+func (c *call) completeLast(result []byte, failure *pb.StepError) error {
+	order, step := c.takeNewTurn(), c.stepCall()
+	if step.Error, step.Concurrent = failure, order > 0; c.e.isDetailed {
+		step.EndOrder = order
+	}
+	return c.complete(result, step)
+}
+
+// complete stores a try's outcome, even if the handler was stopped. An error ends the run.
 func (c *call) complete(result []byte, step *pb.StepCall) error {
 	e := c.e
 	request := &pb.CompleteRequest{Namespace: e.Namespace, Key: c.stepKey(), Token: e.Token, Result: result, Step: step}
@@ -162,17 +191,15 @@ func (c *call) complete(result []byte, step *pb.StepCall) error {
 }
 
 func (c *call) resultLost(why error) error {
-	return Permanent(fmt.Errorf("%s has taken effect, and a replay continues without its result: %w", c.id, why))
+	return Permanent(fmt.Errorf("%s has taken effect, but its result is lost; a replay with --from calls it again: %w", c.id, why))
 }
 
 func (c *call) stepKey() string { return c.e.stepKeyPrefix() + c.id.name }
 
-func (e *Execution) stepKeyPrefix() string { return e.IdempotencyKey() + "/step/" }
+func (e *Execution) stepKeyPrefix() string { return e.RunIdempotencyKey() + "/step/" }
 
-func (c *call) stepCall(failure *pb.StepError, resultLost bool) *pb.StepCall {
-	return &pb.StepCall{
-		ExecutionId: c.e.ID, Repeat: c.id.repeat, Concurrent: c.isConcurrent(), Error: failure, ResultLost: resultLost,
-	}
+func (c *call) stepCall() *pb.StepCall {
+	return &pb.StepCall{ExecutionId: c.e.ID, Repeat: c.id.repeat, Concurrent: c.isConcurrent()}
 }
 
 // admitStep applies J5: it either ends the run, or counts a step as working until release is called.
@@ -186,8 +213,7 @@ func (f *flow) admitStep() (release func(), err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	beforeDrain := 0
-	// A run that starts at most once cannot move to another worker.
-	if f.e.grace > 0 || !f.e.isDraining() {
+	if !f.e.mayStartAgain() || !f.e.isDraining() {
 		beforeDrain = 1
 	} else if f.workingBeforeDrain == 0 {
 		f.handOver()
@@ -202,6 +228,9 @@ func (f *flow) admitStep() (release func(), err error) {
 		f.changed.Broadcast()
 	}, nil
 }
+
+// mayStartAgain reports whether the worker may end the run in order to continue it later or on another worker.
+func (e *Execution) mayStartAgain() bool { return e.grace == 0 && e.looseSend.Load() == nil }
 
 // handOver ends the run once no step is working, since an earlier error could make the handler cancel those steps. The
 // caller holds the lock.

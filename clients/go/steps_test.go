@@ -28,13 +28,17 @@ func (s *script) do(name string, err error) error { return s.step(name, func() e
 type deployments struct {
 	Harness
 	script
-	log strings.Builder
+	// lacksPolicy stands for a node that sends no retry policy with its leases, and has no detailed journals.
+	lacksPolicy bool
+	log         strings.Builder
 }
 
 func (d *deployments) attempt(ctx context.Context, code func() error) error {
 	d.Worker = &Worker{Logger: slog.New(slog.NewTextHandler(&d.log, nil))}
 	register(d.Worker, sample.name, nil, func(_ context.Context, e *Execution, _ string) (string, error) {
-		d.Execution = e
+		if d.Execution = e; d.lacksPolicy {
+			e.retry, e.isDetailed = nil, false
+		}
 		return "", code()
 	})
 	_, err := sample.Test(ctx, &d.Harness, "")
@@ -42,7 +46,7 @@ func (d *deployments) attempt(ctx context.Context, code func() error) error {
 }
 
 func TestAHandledErrorTimeoutOrPanicIsRemembered(t *testing.T) {
-	d := &deployments{}
+	d := &deployments{lacksPolicy: true}
 	for range 2 {
 		equal(t, d.attempt(t.Context(), func() error {
 			equal(t, errors.Is(d.do("card", errDeclined), errDeclined), true)

@@ -76,6 +76,10 @@ func (t *taskLimits) applyTo(job *pb.JobKind) (*pb.JobKind, *taskLimits) {
 	}
 	job = proto.CloneOf(job)
 	job.MaxAttempts, job.RunTimeoutMs = cmp.Or(open.maxAttempts, job.MaxAttempts), cmp.Or(open.runTimeoutMs, job.RunTimeoutMs)
+	if job.Retry != nil {
+		job.Retry.MaxAttempts = cmp.Or(open.maxAttempts, job.Retry.MaxAttempts)
+		job.Retry.NonRetryableErrors = append(job.Retry.NonRetryableErrors, open.nonRetryable...)
+	}
 	if open.atMostOnce {
 		job.AtMostOnceGraceMs = uint64(taskGrace.Milliseconds())
 	}

@@ -18,6 +18,8 @@ const maxUnhandled = 1000
 type runFailures struct {
 	// calls counts the run's steps, spawns, waits and cancels, including those that the journal has answered.
 	calls int
+	// lastNewCall is the value of calls at the latest one that is neither a further try nor a known concurrent call.
+	lastNewCall int
 	// outcomes lists the errors that the handler has got.
 	outcomes []callOutcome
 }
@@ -29,8 +31,8 @@ type callOutcome struct {
 	err   error
 	// remembered means that the error has come from the journal.
 	concurrent, remembered bool
-	// isLastTry is call.isLastTry, from this run or from the journal.
-	isLastTry bool
+	// These are the fields of call, from this run or from the journal.
+	isLastTry, isExhausted bool
 	// calls is runFailures.calls at the time of the outcome.
 	calls int
 }
@@ -48,13 +50,15 @@ func (r *runFailures) unhandled(err error) (requests []*pb.AmendJournalRequest) 
 	steps, spawns := map[string]bool{}, []uint32{}
 	groupFailed := false
 	for i, outcome := range r.outcomes {
-		groupFailed = groupFailed || sources[i] && outcome.concurrent
+		// A call since a step's last try may be its compensation, which a replay of the step would overtake.
+		isOpen := sources[i] && outcome.concurrent && !(outcome.isLastTry && outcome.calls < r.lastNewCall)
+		groupFailed = groupFailed || isOpen
 		switch {
 		case outcome.step == "":
 			if outcome.spawn != 0 && sources[i] && outcome.calls == r.calls {
 				spawns = append(spawns, outcome.spawn)
 			}
-		case sources[i] && outcome.concurrent,
+		case isOpen,
 			// An errgroup cancels its other steps at the first error, and returns only that error.
 			groupFailed && outcome.concurrent && errors.Is(outcome.err, context.Canceled):
 			steps[outcome.step] = true
@@ -89,24 +93,16 @@ func (r *runFailures) finalSource(err error, reopenedSteps []string) (step strin
 	return step
 }
 
-// comesFromLastTry reports whether the job's policy must not retry this error (J14). It may if the last try's error is
-// final, and the next run calls another failed step again, such as a compensation.
-func (r *runFailures) comesFromLastTry(err error, reopenedSteps []string) bool {
+// reopensLastTry reports whether a retry of the job would call a step again whose tries have ended (J15).
+func (r *runFailures) reopensLastTry(reopenedSteps []string) bool {
+	return slices.ContainsFunc(r.outcomes, func(o callOutcome) bool { return o.isLastTry && !o.isFinal(r.calls, reopenedSteps) })
+}
+
+// comesFromExhaustedStep reports whether the error comes from a step that has run out of tries.
+func (r *runFailures) comesFromExhaustedStep(err error) bool {
 	sources := map[int]bool{}
 	r.findSources(err, sources)
-	found, retriesAnother := false, false
-	for i, outcome := range r.outcomes {
-		isCalledAgain := outcome.step != "" && !outcome.isFinal(r.calls, reopenedSteps)
-		if !outcome.isLastTry {
-			retriesAnother = retriesAnother || isCalledAgain
-		} else if sources[i] {
-			if isCalledAgain {
-				return true
-			}
-			found = true
-		}
-	}
-	return found && !retriesAnother
+	return slices.ContainsFunc(slices.Collect(maps.Keys(sources)), func(i int) bool { return r.outcomes[i].isExhausted })
 }
 
 // isFinal reports whether every later run gets this failure again, once the run has made that many calls.

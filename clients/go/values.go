@@ -64,19 +64,43 @@ func encode(value any) (encoded, error) {
 	case string:
 		return encoded{[]byte(value), asText}, nil
 	}
-	document, err := json.Marshal(value)
+	document, err := marshal(value)
+	if err == nil {
+		err = checkKept(reflect.ValueOf(value))
+	}
 	return encoded{document, asJSON}, err
 }
 
+// marshal is json.Marshal, except that "<", ">" and "&" take one byte each instead of six.
+func marshal(value any) ([]byte, error) {
+	var document bytes.Buffer
+	encoder := json.NewEncoder(&document)
+	encoder.SetEscapeHTML(false)
+	err := encoder.Encode(value)
+	return bytes.TrimSuffix(document.Bytes(), []byte("\n")), err
+}
+
+// escaped returns the value as json.Marshal writes it. The cluster compares a repeated signal, or a send with a request
+// id, byte for byte with the first, whichever release has sent that.
+func (e encoded) escaped() []byte {
+	if e.encoding != asJSON {
+		return e.bytes
+	}
+	var document bytes.Buffer
+	json.HTMLEscape(&document, e.bytes)
+	return document.Bytes()
+}
+
 // encodeResult encodes a handler's result. It returns a permanent error if the result is not JSON or is too large.
+// If JSON would only change the result, that JSON is returned too, for a dedup key that must be completed anyway.
 func encodeResult(value any, maxBytes int) (encoded, error) {
 	result, err := encode(value)
-	if err != nil {
-		return encoded{}, Permanent(fmt.Errorf("the result is not JSON: %w", err))
-	}
 	if size := len(result.bytes); size > maxBytes {
 		err = fmt.Errorf("the result has %d bytes, and the limit is %d: store it elsewhere", size, maxBytes)
 		return encoded{}, Permanent(WithClass(err, "raftsched.ResultTooLarge"))
+	}
+	if err != nil {
+		return result, Permanent(fmt.Errorf("the result is not JSON: %w", err))
 	}
 	return result, nil
 }
@@ -116,7 +140,9 @@ func decode[T any](e encoded) (value T, err error) {
 			*target = string(e.bytes)
 		}
 	default:
-		err = decodeTyped(e, target)
+		if err = decodeTyped(e, target); err == nil {
+			err = checkIntegers(e, &value)
+		}
 	}
 	return value, err
 }

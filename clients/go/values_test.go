@@ -72,3 +72,32 @@ func TestOnlyBytesAreReadAsBase64(t *testing.T) {
 	_, err := decode[outer](encoded{[]byte(`{"digest": "!"}`), asJSON})
 	equal(t, err != nil, true)
 }
+
+func TestAValueThatJSONWouldChangeIsRefused(t *testing.T) {
+	type hidden struct {
+		Shown  int
+		secret int
+	}
+	type tagged struct {
+		hidden
+		cache int `json:"-"`
+		At    time.Time
+		Job   *pb.Job
+	}
+	for _, value := range []any{hidden{secret: 1}, map[string]any{"a": []*tagged{{hidden: hidden{secret: 1}}}}, []string{"\xff"}} {
+		_, err := encode(value)
+		equal(t, err != nil, true)
+	}
+	must(encode(tagged{hidden{Shown: 1}, 2, time.Now(), &pb.Job{Id: 1}}))
+	_, err := decode[map[string]any](encoded{[]byte(`{"id": [9007199254740993]}`), asJSON})
+	equal(t, err != nil, true)
+	reads(t, `[9007199254740992, "9007199254740993", 0.12345678901234567, 123456789012345680000]`, asJSON,
+		[]any{float64(1 << 53), "9007199254740993", 0.12345678901234567, 1.2345678901234568e20})
+}
+
+func TestHTMLIsEscapedOnlyWhereTheClusterComparesBytes(t *testing.T) {
+	page := []string{"<&>"}
+	equal(t, string(must(encodeResult(page, 7)).bytes), `["<&>"]`)
+	equal(t, string(must(createRequest("a", page, nil)).Job.Payload), `["<&>"]`)
+	equal(t, must(createRequest("a", page, []Option{RequestID("id")})).Job.Payload, must(json.Marshal(page)))
+}

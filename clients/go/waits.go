@@ -112,17 +112,36 @@ func (e *Execution) wait(ctx context.Context, signals []string, options []WaitOp
 
 // checkWait asks the cluster for a wait's outcome. It ends the run if the wait is not over.
 func (c *call) checkWait(ctx context.Context, request *pb.CheckWaitRequest) (*pb.JournalEntry, error) {
+	if task := c.e.looseSend.Load(); task != nil {
+		return nil, c.end(looseSendError(*task))
+	}
 	request.Repeat, request.Strict = c.id.repeat, proto.Bool(true)
 	response, err := pb.NewChildServiceClient(c.e.client).CheckWait(ctx, request)
 	switch {
 	case err != nil:
 		return nil, c.clusterError(err)
 	case response.Outcome == pb.WaitOutcome_WAIT_OUTCOME_SUSPEND:
+		deadline, isBounded := c.e.ownDeadline(ctx)
+		if isBounded && (request.Timeout == nil || request.Timeout.AsDuration() > time.Until(deadline)) {
+			return nil, c.end(Permanent(invalid("ctx", "has a deadline, which cannot end a wait or a sleep because the handler "+
+				"does not run meanwhile; pass the handler's own context, and limit a wait with WaitTimeout")))
+		}
 		return nil, c.end(ErrSuspended)
 	}
 	c.locked(func() { c.journal.confirm(idOf(response.Entry)) })
 	c.hasProgressed.Store(true)
 	return response.Entry, nil
+}
+
+// ownDeadline returns the deadline that the handler's function has added to a context, if it has. Each run would set
+// that deadline anew.
+func (e *Execution) ownDeadline(ctx context.Context) (time.Time, bool) {
+	deadline, isBounded := ctx.Deadline()
+	if !isBounded || e.given == nil {
+		return deadline, false
+	}
+	inherited, isInherited := e.given.Deadline()
+	return deadline, !isInherited || deadline.Before(inherited)
 }
 
 func waitTimeout(signals []string) error {

@@ -73,6 +73,7 @@ func register[In, Out any](w *Worker, name string, limits *taskLimits, function 
 		if err != nil {
 			return encoded{}, Permanent(fmt.Errorf("the payload does not fit %T: %w", input, err))
 		}
+		e.given = ctx
 		output, err := function(ctx, e, input)
 		if err != nil {
 			return encoded{}, err
