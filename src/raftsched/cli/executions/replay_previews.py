@@ -1,17 +1,37 @@
-"""Shows what `raftsched dead-letter replay` would do with a journal, before it does it."""
+"""Shows what `raftsched dead-letter replay` would do with a journal, before it does it, and what a new run repeats."""
 
-from collections.abc import Iterator, Sequence
+import sys
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict, dataclass, replace
+from itertools import islice
 from shlex import quote
 
 import click
 
 from raftsched.cli.connection import Connection
+from raftsched.cli.parsing import input_warnings
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.printing.output import print_json
-from raftsched.client import ExecutionNotFound, NodeTooOld, NotDeadLetter, ReplayPreview, SyncClient
+from raftsched.client import (
+    Execution,
+    ExecutionNotFound,
+    ExecutionState,
+    JobNotFound,
+    JournalEntryType,
+    JournalOutcome,
+    NodeTooOld,
+    NotDeadLetter,
+    RaftschedError,
+    ReplayPreview,
+    SyncClient,
+    WorkflowNotFound,
+)
 from raftsched.common.escapes import escape_controls
 from raftsched.model.phrases import NOT_UNDONE, counted
+
+_ENTRIES_READ = 1_000
+_STEPS_NAMED = 10
+_FINISHED = (JournalOutcome.DONE, JournalOutcome.RESULT_LOST)
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +92,40 @@ def confirm(connection: Connection, client: SyncClient, execution_id: int, from_
         raise unconfirmed from None
     if not is_confirmed:
         raise Failure("nothing was changed")
+
+
+def confirm_new_run(connection: Connection, client: SyncClient, executions: Callable[[], list[Execution]]) -> None:
+    """Points from a trigger to the replay of each dead flow among the executions. On a terminal, it also asks.
+
+    Raises Failure.
+    """
+    try:
+        dead_flows = [one for one in executions() if one.state is ExecutionState.DEAD_LETTER and one.journal]
+        notes = [_new_run_note(client, one.id) for one in dead_flows if not (one.replayed_as or one.discarded)]
+    except (JobNotFound, WorkflowNotFound, ExecutionNotFound):
+        # The trigger reports that itself, or is the repeat of a request whose job is gone.
+        return
+    except RaftschedError as error:
+        input_warnings.warn(f"the newest run could not be read: {error}")
+        return
+    if notes and not connection.as_json and sys.stdin.isatty() and sys.stderr.isatty():
+        click.echo("\n".join(notes), err=True)
+        if not click.confirm("Start a new run?", err=True):
+            raise Failure("nothing was changed")
+    else:
+        for note in notes:
+            input_warnings.warn(note)
+
+
+def _new_run_note(client: SyncClient, execution_id: int) -> str:
+    entries = islice(client.journal(execution_id), _ENTRIES_READ)
+    steps = [one.name for one in entries if one.type is JournalEntryType.STEP and one.outcome in _FINISHED]
+    named = ", ".join(steps[:_STEPS_NAMED]) + (" and more" if len(steps) > _STEPS_NAMED else "")
+    return escape_controls(
+        f"`raftsched dead-letter replay {execution_id}` continues the flow that has failed. A new run repeats its "
+        f"children and finished steps{f': {named}' if steps else ''}. If the new run takes its place, discard the dead "
+        "letter, so that nobody replays it too"
+    )
 
 
 def _text(execution_id: int, preview: ReplayPreview, *, is_replayed: bool = False) -> str:

@@ -11,6 +11,7 @@ import click
 from raftsched.cli.apply.payload_checks import check_payload
 from raftsched.cli.bulk.options import connects_in_bulk
 from raftsched.cli.connection import Connection, connects
+from raftsched.cli.executions.replay_previews import confirm_new_run
 from raftsched.cli.jobs.several_jobs import change_each
 from raftsched.cli.jobs.spec import read_payload
 from raftsched.cli.jobs.waiting import check_follow, finish_command, follow_option, wait_option
@@ -190,6 +191,9 @@ def trigger(
     A paused job can be triggered too. The job's overlap policy applies unless you give --ignore-overlap. The command
     warns if an earlier execution is still unfinished. To run a pending retry now, use `job retry` instead.
 
+    A new run of a flow repeats all its steps. To recover a failed flow, use `dead-letter replay`. If the newest
+    execution is such a flow, the command lists those steps, and on a terminal asks first.
+
     \b
     Examples:
       raftsched job trigger 42 --wait
@@ -202,6 +206,7 @@ def trigger(
         job = shown_job(client, chosen_job(job_id, name), request_id)
         if given is not None:
             _check_payload(client, job, given)
+        confirm_new_run(connection, client, lambda: [*islice(client.executions(job, page_size=1), 1)])
         started = client.trigger(
             chosen_job(job_id, name),
             payload=given,

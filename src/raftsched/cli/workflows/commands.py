@@ -9,6 +9,7 @@ import click
 
 from raftsched.cli.apply.report import print_result
 from raftsched.cli.connection import Connection, connects, request_id_option
+from raftsched.cli.executions.replay_previews import confirm_new_run
 from raftsched.cli.jobs.waiting import finish_command, wait_option
 from raftsched.cli.parsing.input_warnings import warn_about_months
 from raftsched.cli.parsing.names import namespace_option, workflow_argument
@@ -184,6 +185,11 @@ def trigger(
       raftsched workflow trigger etl --wait
     """
     with connection.client(namespace) as client:
+        confirm_new_run(
+            connection,
+            client,
+            lambda: [one.execution for one in client.workflow_run(workflow_id).nodes if one.execution],
+        )
         time = client.trigger_workflow(workflow_id, ignore_overlap=ignore_overlap, request_id=request_id)
     if not connection.as_json:
         click.echo(f"workflow {workflow_id} runs for {local_time(time)}")

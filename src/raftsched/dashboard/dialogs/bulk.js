@@ -32,18 +32,20 @@ import { noteField } from "./pause.js";
 
 export const STARTS_OVER =
   "All steps and children run again, even those that have succeeded. Unfinished children are cancelled. " +
-  "Signals that a flow has received are kept, so it does not wait for an approval again.";
+  "Signals that a flow has received are forgotten, so it waits for an approval again.";
 // Before a replay or a resume starts, the node searches for all its items if the user may use only some queues.
 const PAYLOAD_SEARCH_MS = 600_000;
 const SHOWN_MATCHES = 10;
 const STARTS = {
   "": "Continue: skip finished steps",
   progress: "Continue from the last progress",
+  changed: "Continue, even with a changed payload",
   afresh: "Start over: run all steps again",
 };
 /** @type {Record<string, string>} */
 const STARTS_HINTS = {
-  "": "A flow whose payload has changed starts over instead. A job without steps runs from its beginning.",
+  "": "A flow whose payload has changed is left out. To go back to a step or a wait, replay a flow from its own page.",
+  changed: "Finished steps keep their results for the old payload. A flow that has received a signal is left out.",
   progress: "Each handler also gets the progress that it last reported.",
   afresh: STARTS_OVER,
 };
@@ -106,6 +108,7 @@ async function openBulkDialog(kind, { list, ...selection }, about) {
   const settings = () => ({
     note: form.note,
     keep_progress: form.start === "progress",
+    keep_journal: form.start === "changed" || undefined,
     afresh: form.start === "afresh" || undefined,
   });
   /** @type {Count} */

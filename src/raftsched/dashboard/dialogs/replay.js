@@ -2,8 +2,9 @@
 
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
+import { mayUseQueue } from "../api/rights.js";
 import { h } from "../lib/dom.js";
-import { sentence } from "../lib/format.js";
+import { plural, sentence } from "../lib/format.js";
 import { redraw } from "../lib/redraw.js";
 import { navigate } from "../lib/route.js";
 import { action } from "../ui/action.js";
@@ -16,10 +17,13 @@ import { showToast } from "../ui/toast.js";
 import { STARTS_OVER } from "./bulk.js";
 
 const ENTRIES_OFFERED = 100;
-// The choice that starts over. Every other choice is a `from_entry`.
+const STEPS_NAMED = 10;
+// The choices that start over, and that continue with a changed payload. Every other choice is a `from_entry`.
+const KEEP_JOURNAL = "@keep-journal";
 const START_OVER = "@start-over";
 const CONTINUES =
   "The replay continues where the flow failed. It repeats no finished step, and no failure that was handled.";
+const KEEPS_RESULTS = "No finished step runs again, so their results for the old payload stay.";
 const NOT_UNDONE =
   "The effects of forgotten steps are not undone. If one of them undid an earlier step, as a refund undoes a charge, " +
   "go back to that earlier step.";
@@ -28,7 +32,12 @@ const NOT_UNDONE =
 export const isReplayable = ({ status, replayed_as, discarded }) =>
   status === "DEAD_LETTER" && !replayed_as && !discarded;
 
-/** @param {Api.Execution} run @param {{keep_progress?: boolean, afresh?: boolean, from_entry?: string}} how */
+/** @param {Api.Execution} run */
+export const isDeadFlow = (run) => isReplayable(run) && !!run.journal?.entries;
+
+/** @typedef {{keep_progress?: boolean, keep_journal?: boolean, afresh?: boolean, from_entry?: string}} How */
+
+/** @param {Api.Execution} run @param {How} how */
 export async function replay({ execution_id }, how) {
   const execution_ids = [execution_id ?? ""];
   const { new_execution_ids } = await change("POST /api/dead-letter:replay", { execution_ids, ...how });
@@ -36,77 +45,117 @@ export async function replay({ execution_id }, how) {
   navigate(`runs/${new_execution_ids[0]}`);
 }
 
-/** @param {Api.Execution} run */
-export const replayAction = (run) =>
+/** @param {Api.Execution} run @param {string} [about] */
+export const replayAction = (run, about) =>
   action("Replay", "ReplayDeadLetters", () => (run.journal ? openReplayDialog(run) : replay(run, {})), {
     variant: "primary",
+    about,
   });
+
+/**
+ * A preview is read once, because it is refused as soon as the dead letter is replayed.
+ * @param {Api.Execution} run @param {How} how
+ */
+const preview = ({ execution_id }, { from_entry, afresh } = {}) =>
+  read("GET /api/executions/{execution_id}/replay-preview", { execution_id, from_entry, afresh }, { once: true });
+
+/**
+ * Whether `newRunNotice` has what it needs.
+ * @param {Api.Execution} run
+ */
+export const knowsRepeats = (run) => !preview(run, { afresh: true }).pending;
+
+/**
+ * Returns the warning for a dialog that starts a new run beside a dead flow.
+ * @param {Api.Execution} run
+ */
+export function newRunNotice(run) {
+  const steps = preview(run, { afresh: true }).data?.finished_steps ?? [];
+  const more = steps.length > STEPS_NAMED ? ` and ${steps.length - STEPS_NAMED} more` : "";
+  const named = steps.length ? `: ${steps.slice(0, STEPS_NAMED).map(visible).join(", ")}${more}` : "";
+  return notice(
+    "warn",
+    `Replay execution ${run.execution_id} to continue where it failed.`,
+    `A new run repeats its children and finished steps${named}. ` +
+      "If the new run takes its place, discard the dead letter, so that nobody replays it too.",
+    mayUseQueue(run.queue) && replayAction(run),
+  );
+}
 
 /** @param {Api.Execution} run */
 function openReplayDialog(run) {
-  const { execution_id } = run;
-  const form = { from_entry: "" };
-  const startsOver = () => form.from_entry === START_OVER;
-  const chosen = () => (startsOver() ? undefined : form.from_entry || undefined);
-  // A preview is read once, because it is refused as soon as the dead letter is replayed.
-  /** @param {string} [from_entry] */
-  const preview = (from_entry) =>
-    read("GET /api/executions/{execution_id}/replay-preview", { execution_id, from_entry }, { once: true });
-  /** @param {string} name */
-  function choose(name) {
-    form.from_entry = name;
+  const form = { start: "" };
+  /** @returns {How} */
+  function how() {
+    if (form.start === START_OVER) return { afresh: true };
+    return form.start === KEEP_JOURNAL ? { keep_journal: true } : { from_entry: form.start || undefined };
+  }
+  /** @param {string} start */
+  function choose(start) {
+    form.start = start;
     redraw();
   }
   function body() {
-    const { data, problem } = preview(chosen());
-    const suggested = preview().data?.suggested_entry;
-    const choice = field("How to replay", form, "from_entry", { choices: starts(run, suggested) });
-    if (startsOver()) return [choice, notice("warn", STARTS_OVER), h("p", {}, "This cannot be undone.")];
+    const { data, problem } = preview(run, how());
+    const plain = preview(run).data;
+    const { choices, suggested } = starts(run, plain);
+    const choice = field("How to replay", form, "start", { choices });
+    if (how().keep_journal) return [choice, h("p", {}, KEEPS_RESULTS), data && forgottenSignals(data)];
+    const warning = data?.warning && notice(data.is_refused ? "bad" : "warn", visible(sentence(data.warning)));
+    if (form.start) {
+      return [
+        choice,
+        warning,
+        how().afresh && notice("warn", STARTS_OVER),
+        data && consequences(data, !how().afresh),
+        problem && notice("bad", sentence(problem.message)),
+      ];
+    }
+    const goBack = `Go back to ${visible(plain?.suggested_entry ?? "")}`;
     return [
       choice,
-      data?.warning && notice("warn", visible(sentence(data.warning))),
-      chosen() ? data && consequences(data) : !data?.warning && h("p", {}, CONTINUES),
-      chosen() && problem && notice("bad", sentence(problem.message)),
-      !chosen() &&
-        suggested &&
-        h(
-          "p",
-          {},
-          h("button", { type: "button", onclick: () => choose(suggested) }, `Go back to ${visible(suggested)}`),
-        ),
+      warning || h("p", {}, CONTINUES),
+      suggested && h("p", {}, h("button", { type: "button", onclick: () => choose(suggested) }, goBack)),
     ];
   }
   // Nothing is replayed before its preview is shown. Only a plain replay may go on if the preview has failed.
   function ready() {
-    const { data, problem } = preview(chosen());
-    return startsOver() || !!data || (!chosen() && !!problem);
+    const { data, problem } = preview(run, how());
+    return data ? !data.is_refused || !!how().keep_journal : !form.start && !!problem;
   }
-  const submit = () => replay(run, startsOver() ? { afresh: true } : { from_entry: chosen() });
-  openDialog({ title: `Replay execution ${execution_id}?`, verb: "Replay", body, ready, submit });
+  const submit = () => replay(run, how());
+  openDialog({ title: `Replay execution ${run.execution_id}?`, verb: "Replay", body, ready, submit });
 }
 
 /**
- * Returns the labels of the choices: to continue, to start over, and to go back to one of the newest steps and waits.
- * @param {Api.Execution} run @param {string | undefined} suggested
+ * Returns the labels of the choices, and the suggested one. They are to continue, to start over, and to go back to one
+ * of the newest steps and waits.
+ * @param {Api.Execution} run @param {Api.PreviewReplayResponse | undefined} plain the preview of a plain replay
  */
-function starts({ execution_id, journal }, suggested) {
+function starts({ execution_id, journal }, plain) {
   const start = Math.max(0, (journal?.entries ?? 0) - ENTRIES_OFFERED);
   const request = { execution_id, start, limit: ENTRIES_OFFERED };
   const entries = read("GET /api/executions/{execution_id}/journal", request).data?.items ?? [];
   /** @type {Record<string, string>} */
-  const choices = { "": "Continue where it failed", [START_OVER]: "Start over" };
+  const choices = { "": plain?.is_refused ? "Choose…" : "Continue where it failed" };
+  if (plain?.can_keep_journal) choices[KEEP_JOURNAL] = "Continue with the new payload";
+  choices[START_OVER] = "Start over";
+  const named = plain?.suggested_entry;
+  let suggested = named;
   for (const { type, name, signals, position, repeat } of entries) {
     const label = type === "STEP" ? `step ${name}` : `the wait for ${signals.join(" or ") || "children"}`;
     if ((type === "STEP" && !repeat) || (type === "WAIT" && !isSleep(signals[0]))) {
       choices[`@${position}`] = `Go back to ${visible(label)} (${position})`;
+      if (named && [name, ...signals].includes(named)) suggested = `@${position}`;
     }
   }
-  if (suggested) choices[suggested] ??= `Go back to ${visible(suggested)} (suggested)`;
-  return choices;
+  if (suggested) choices[suggested] = `${choices[suggested] ?? `Go back to ${visible(suggested)}`}, suggested`;
+  return { choices, suggested };
 }
 
-/** @param {Api.PreviewReplayResponse} preview */
-function consequences({ finished_steps: steps, forgotten_signal: signal }) {
+/** @param {Api.PreviewReplayResponse} preview @param {boolean} goesBack */
+function consequences(preview, goesBack) {
+  const steps = preview.finished_steps;
   const list = steps.map((name) => h("li", {}, visible(name)));
   return [
     h(
@@ -115,8 +164,15 @@ function consequences({ finished_steps: steps, forgotten_signal: signal }) {
       steps.length ? "These finished steps are forgotten, and can run again:" : "No finished step runs again.",
     ),
     steps.length > 0 && h("ul", { "aria-label": "Finished steps that can run again" }, list),
-    steps.length > 0 && notice("warn", NOT_UNDONE),
-    signal && h("p", {}, `The signal “${visible(signal)}” is forgotten. Send it again after the replay.`),
-    h("p", {}, "The flow forgets what it has done from there on. This cannot be undone."),
+    steps.length > 0 && goesBack && notice("warn", NOT_UNDONE),
+    forgottenSignals(preview),
+    h("p", {}, goesBack && "The flow forgets what it has done from there on. ", "This cannot be undone."),
   ];
 }
+
+/** @param {Api.PreviewReplayResponse} preview */
+const forgottenSignals = ({ forgotten_signals: names, outdated_signals: outdated }) => [
+  names.map((name) => h("p", {}, `The signal “${visible(name)}” is forgotten. Send it again after the replay.`)),
+  outdated > 0 &&
+    h("p", {}, `The flow forgets ${plural(outdated, "signal")} for the old payload. Send again what still applies.`),
+];

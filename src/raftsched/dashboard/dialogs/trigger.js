@@ -1,7 +1,8 @@
 // The "Run now" dialog. It triggers a job, optionally with another payload, and navigates to the new execution. It
-// warns if the work may be done twice: the job has an unfinished execution, or is a one-off that is still to run.
+// warns if the work may be done twice: the job has a dead flow or an unfinished execution, or is a one-off still to run.
 
 import { change } from "../api/change.js";
+import { read } from "../api/readings.js";
 import { may } from "../api/rights.js";
 import { navigate } from "../lib/route.js";
 import { moment } from "../lib/time.js";
@@ -13,6 +14,7 @@ import { field } from "../ui/fields.js";
 import { notice } from "../ui/layout.js";
 import { jobName } from "../ui/names.js";
 import { showToast } from "../ui/toast.js";
+import { isDeadFlow, knowsRepeats, newRunNotice } from "./replay.js";
 
 /**
  * The permission that overriding the payload requires. A payload can be a shell command, so it equals creating a job.
@@ -21,8 +23,14 @@ export const WITH_PAYLOAD = "CreateJob";
 
 const OVERLAPS = { "": "Follow the job's overlap policy", ignore: "Run concurrently" };
 
-/** @param {Api.Job} job @param {import("../ui/data.js").Data | undefined} payload the payload to offer */
-export function openTriggerDialog(job, payload = dataOf(job, "payload")) {
+/**
+ * @param {Api.Job} job @param {import("../ui/data.js").Data | undefined} payload the payload to offer
+ * @param {Api.Execution} [beside] the execution beside which the new run is offered; by default the newest
+ */
+export function openTriggerDialog(job, payload = dataOf(job, "payload"), beside = undefined) {
+  const execution_id = beside?.execution_id ?? job.last_execution_id;
+  const last = () => (execution_id ? read("GET /api/executions/{execution_id}", { execution_id }) : undefined);
+  const dead = () => [last()?.data].flatMap((run) => (run && isDeadFlow(run) ? [run] : []));
   const form = { payload: payload?.text ?? "", overlap: "" };
   async function submit() {
     const isOwn = form.payload === (dataOf(job, "payload")?.text ?? "");
@@ -39,6 +47,7 @@ export function openTriggerDialog(job, payload = dataOf(job, "payload")) {
     if (execution_id) navigate(`runs/${execution_id}`);
   }
   const body = () => [
+    dead().map(newRunNotice),
     stillToRun(job),
     warning(job),
     may(WITH_PAYLOAD) &&
@@ -48,7 +57,10 @@ export function openTriggerDialog(job, payload = dataOf(job, "payload")) {
       }),
     job.overlap && field("If an execution is unfinished", form, "overlap", { choices: OVERLAPS }),
   ];
-  const ready = () => !!(unfinishedExecutions(job).data || unfinishedExecutions(job).problem);
+  const ready = () =>
+    !!(unfinishedExecutions(job).data || unfinishedExecutions(job).problem) &&
+    (!last() || !!(last()?.data || last()?.problem)) &&
+    dead().every(knowsRepeats);
   openDialog({ title: `Run ${jobName(job)} now`, verb: "Run now", body, submit, ready });
 }
 

@@ -6,7 +6,7 @@ import { mayUseQueue } from "../api/rights.js";
 import { latestJob, openEditDialog } from "../dialogs/edit-job.js";
 import { endJob } from "../dialogs/end-job.js";
 import { openPauseDialog } from "../dialogs/pause.js";
-import { isReplayable, replayAction } from "../dialogs/replay.js";
+import { isDeadFlow, isReplayable, replayAction } from "../dialogs/replay.js";
 import { signalAction } from "../dialogs/signal.js";
 import { openTriggerDialog } from "../dialogs/trigger.js";
 import { navigate, route } from "../lib/route.js";
@@ -93,11 +93,12 @@ function actions(job) {
   const hasPendingRuns = isCompleted && (isPaused || hasQueuedRun(job) || hasRunningBackfill(job));
   // "Run now" would start a dead one-off, or one with an unfinished flow, from the beginning, and repeat its finished
   // steps. The button waits for the newest execution, so that it cannot be pressed before that is known.
-  const execution_id = job.type !== "recurring" && job.last_execution_id;
+  const recurs = job.type === "recurring";
+  const execution_id = job.last_execution_id;
   const last = execution_id ? read("GET /api/executions/{execution_id}", { execution_id }) : undefined;
-  const dead = last?.data && isReplayable(last.data) ? last.data : undefined;
+  const dead = last?.data && (recurs ? isDeadFlow : isReplayable)(last.data) ? last.data : undefined;
   const isInFlow = !!last && [last.data, ...unfinished].some((run) => run?.journal?.entries && !hasEnded(run));
-  const mayRepeatSteps = !!dead || isInFlow || (!!last && !last.data && !last.problem);
+  const mayRepeatSteps = !recurs && (!!dead || isInFlow || (!!last && !last.data && !last.problem));
   const mayStart = mayUseQueue(job.queue);
   return [
     dead && mayUseQueue(dead.queue) && status !== "CANCELLED" && replayAction(dead),
@@ -109,7 +110,7 @@ function actions(job) {
       !job.parent &&
       !job.key &&
       action("Run now", "TriggerJob", () => openTriggerDialog(job), {
-        variant: retries || unfinished.some(({ waiting }) => waiting) ? undefined : "primary",
+        variant: dead || retries || unfinished.some(({ waiting }) => waiting) ? undefined : "primary",
       }),
     status === "PAUSED" || isPaused
       ? mayStart && action("Resume", "ResumeJob", () => change("POST /api/jobs/{job_id}:resume", { job_id }))

@@ -3,10 +3,12 @@
 import { change } from "../api/change.js";
 import { call } from "../api/client.js";
 import { read } from "../api/readings.js";
+import { mayUseQueue } from "../api/rights.js";
 import { graph } from "../charts/graph.js";
 import { ribbon } from "../charts/ribbon.js";
 import { irreversibleAction } from "../dialogs/final.js";
 import { openPauseDialog } from "../dialogs/pause.js";
+import { isDeadFlow, isReplayable, knowsRepeats, newRunNotice, replayAction } from "../dialogs/replay.js";
 import { h } from "../lib/dom.js";
 import { count, plural, words } from "../lib/format.js";
 import { hrefWith, route, updateQuery } from "../lib/route.js";
@@ -95,7 +97,10 @@ function cell(run, shown) {
 function stepCard({ name, job_id, handler, depends_on, rule, status, execution, skip_reason }, workflow) {
   return card(
     `Step ${name}`,
-    badge(status),
+    [
+      badge(status),
+      execution && isReplayable(execution) && mayUseQueue(execution.queue) && replayAction(execution, `step ${name}`),
+    ],
     facts({
       Error: execution?.error && code(errorLine(execution.error)),
       Job: jobLink({ job_id, workflow_id: workflow.id, workflow_name: workflow.name, step: name }),
@@ -155,18 +160,26 @@ function actions(workflow, nodes) {
         return latest.workflow?.pause_note ?? "";
       },
     );
+  const deadFlows = nodes
+    .flatMap(({ execution }) => (execution && isDeadFlow(execution) ? [execution] : []))
+    .slice(0, FEW_STEPS);
   const trigger = () =>
     openDialog({
       title: `Run ${name} now`,
       verb: "Run now",
-      body: () => h("p", {}, `This starts a run of ${plural(workflow.node_count, "step")}.`),
+      body: () => [
+        deadFlows.map(newRunNotice),
+        h("p", {}, `This starts a run of ${plural(workflow.node_count, "step")}.`),
+      ],
+      ready: () => deadFlows.every(knowsRepeats),
       submit: async () => {
         await change("POST /api/workflows/{workflow_id}:trigger", { workflow_id });
         updateQuery({ tick: undefined });
       },
     });
   return [
-    status === "SCHEDULED" && action("Run now", "TriggerWorkflow", trigger, { variant: "primary" }),
+    status === "SCHEDULED" &&
+      action("Run now", "TriggerWorkflow", trigger, { variant: deadFlows.length ? undefined : "primary" }),
     status === "PAUSED" || (hasEnded && hasPausedRoot(nodes))
       ? action("Resume", "ResumeWorkflow", () => change("POST /api/workflows/{workflow_id}:resume", { workflow_id }))
       : isOpen && action("Pause", "PauseWorkflow", pause),

@@ -4,6 +4,7 @@ import { mergedGroups } from "../api/failures.js";
 import { read } from "../api/readings.js";
 import { may, mayUseQueue } from "../api/rights.js";
 import { bulkAction } from "../dialogs/bulk.js";
+import { isDeadFlow, replayAction } from "../dialogs/replay.js";
 import { h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { SHELL_HANDLER } from "../lib/host-status.js";
@@ -160,7 +161,10 @@ export function groupActions(group, { executions, list }) {
   const about = `${taskName(group)}: ${causeText(group)}`;
   return (
     group.dead_letters > 0 && [
-      mayReplay(group) && bulkAction("Replay", "REPLAY_DEAD_LETTERS", selection, about),
+      mayReplay(group) &&
+        (group.dead_letters === 1 && group.example && isDeadFlow(group.example)
+          ? replayAction(group.example, about)
+          : bulkAction("Replay", "REPLAY_DEAD_LETTERS", selection, about)),
       bulkAction("Discard", "DISCARD_DEAD_LETTERS", selection, about),
     ]
   );

@@ -155,3 +155,12 @@ def test_a_replay_from_an_entry_takes_one_dead_letter(cluster: LocalCluster) -> 
     for ids, afresh in (([1, 1], False), ([1], True)):
         with pytest.raises(InvalidField, match="from_entry"):
             cluster.client.replay(ids, afresh=afresh, from_entry="a")
+
+
+def test_a_trigger_beside_a_dead_flow_leads_with_the_replay(cluster: LocalCluster) -> None:
+    run(cluster, "step reserve, step charge, raise")
+    warning = cli.run("job", "trigger", "1").stderr
+    assert warning.index("dead-letter replay 1") < warning.index("finished steps: reserve, charge.")
+    cluster.run_until_idle()
+    cluster.client.discard([2])
+    assert not cli.run("job", "trigger", "1").stderr
