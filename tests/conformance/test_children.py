@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from raftsched.client import Client, Execution, Job, JobFailed
+from raftsched.client import Client, Execution, Job, JobFailed, RetryPolicy
 from tests.conformance.rules import rule
 from tests.conformance.running import Program, running
 from tests.waiting import DEADLINE_S, eventually
@@ -87,11 +87,7 @@ async def flows(worker: list[str], node: str) -> AsyncIterator[Flows]:
 
 @rule("W37", "W39", "W41")
 async def test_stages_spawn_once_and_see_the_same_outcomes_in_every_run(flows: Flows) -> None:
-    # The first upload breaks after a page, since six such children exceed one.
-    broken = spawn("large", *[FAIL] * 6, pad=200_000, breaks=True, catch=True)
     large = spawn("large", *notes(*"abcdef"), pad=200_000)
-    assert await flows.run(broken, large) == ["caught", "6"]
-
     stages = [large, do("retry"), WAIT, RESULTS, spawn("empty"), WAIT, RESULTS]
     assert await flows.run(*stages) == ["6", *"abcdef", "0"]
 
@@ -105,7 +101,23 @@ async def test_stages_spawn_once_and_see_the_same_outcomes_in_every_run(flows: F
     # A wait does not cover the spawns that follow it, even in a later run.
     fast = [WAIT, spawn("fast", NEVER, FAIL), fail_fast, do("failed"), do("cancel")]
     assert await flows.run(*fast) == ["2", "child failed", "1 declined"]
-    assert await flows.effects() == ["large", "large", "large", "empty", *["first", "second"] * 2, "fast"]
+    assert await flows.effects() == ["large", "empty", *["first", "second"] * 2, "fast"]
+
+
+@rule("W37", "J4")
+async def test_a_broken_list_of_jobs_ends_the_run_and_leaves_no_children(flows: Flows) -> None:
+    # The upload breaks after a page, since six such children exceed one.
+    script = [spawn("large", *[FAIL] * 6, pad=200_000, breaks=True, catch=True), do("step", "fallback")]
+    retry = RetryPolicy(max_attempts=2, initial_backoff=0)
+    job = await flows.client.create("flow", payload={"script": script}, queue=flows.queue, retry=retry)
+    with pytest.raises(JobFailed, match="the list has broken"):
+        await flows.notes_of(job)
+
+    mended = [spawn("large", *notes(*"abcdef"), pad=200_000), WAIT, RESULTS]
+    await flows.client.update(job.id, payload={"script": mended})
+    await flows.client.replay([(await flows.execution(job)).id], keep_journal=True)
+    assert await flows.notes_of(job) == ["6", *"abcdef"]
+    assert await flows.effects() == ["large"] * 3
 
 
 @rule("W37", "W41")

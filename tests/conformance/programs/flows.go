@@ -98,6 +98,8 @@ func (r *run) answer(id string) (string, error) {
 		return "", raftsched.Snooze(0)
 	case "broken", "refused":
 		return "", raftsched.Permanent(errors.New(answer))
+	case "run key":
+		return r.e.RunIdempotencyKey(), nil
 	case "end":
 		return "", errEnded
 	case "huge":
@@ -132,9 +134,9 @@ func (r *run) act(ctx context.Context, a action) (err error) {
 		return r.note(r.step(ctx, a))
 	case "sleep":
 		if a.Until {
-			return r.e.SleepUntil(ctx, time.Now().Add(a.duration()))
+			return r.e.SleepUntil(ctx, time.Now().Add(a.duration()), raftsched.SleepName(a.Name))
 		}
-		return r.e.Sleep(ctx, a.duration())
+		return r.e.Sleep(ctx, a.duration(), raftsched.SleepName(a.Name))
 	case "dedup":
 		_, err = raftsched.Dedup(ctx, r.e, raftsched.Key{}, func() (string, error) { return r.answer(a.ID) })
 	case "send":
