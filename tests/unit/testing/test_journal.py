@@ -15,6 +15,7 @@ from raftsched.client import (
     JobSpec,
     JournalMismatch,
     PermanentError,
+    RaftschedError,
     RetryPolicy,
     Unavailable,
     Worker,
@@ -189,7 +190,9 @@ def test_a_lost_result_never_repeats_its_step(flow: Flow) -> None:
         return flow.act("a") * (1 << 20)
 
     assert "has taken effect, but its result is lost" in flow.start(lambda ctx: ctx.step("a", large)).error
-    assert (flow.replay().state, flow.effects) == ("SUCCEEDED", ["a"])
+    with pytest.raises(RaftschedError, match="--from a"):
+        flow.replay()
+    assert flow.effects == ["a"]
 
 
 def test_a_send_is_a_step(flow: Flow) -> None:

@@ -1,18 +1,21 @@
 """Explains what an execution's journal shows: a warning, a signal that came too late, and what a replay would do."""
 
+import re
 from shlex import quote
 
 from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.internal.v1.journal_pb2 import StoredJournal
 from raftsched.model.phrases import NOT_UNDONE
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.executions import ExecutionRecord
+from raftsched.state.queries.executions import ExecutionRecord, attempts_of
 from raftsched.state.queries.replay_preview import preview_plain_replay
 from raftsched.store.executions import families, journals, signal_rows
 from raftsched.v1.child_pb2 import JOURNAL_OUTCOME_TIMED_OUT, JournalEntry, PreviewReplayResponse
 from raftsched.v1.explain_pb2 import Explanation
 
 _MISMATCH_CLASS = "raftsched.JournalMismatch"
+# The reason of every SDK's snooze after a claim of a step that was not granted; see rules/children/steps.py.
+_BUSY_STEP = re.compile(r"has claimed the key .[0-9]+@[0-9]+/step/")
 # How many of the newest entries are searched for a wait that has missed its signal.
 _RECENT_ENTRIES = 200
 _RECENT_BYTES = 16 * 1024 * 1024
@@ -29,6 +32,10 @@ def explain_journal(ctx: ExplainContext, record: ExecutionRecord, subject: str) 
         remedy = "check its effects and correct the handler"
         remedy += "; a strict handler would have failed instead" if journal.warning_token else ""
         found.append(make_explanation("JOURNAL_WARNING", summary, remedy, command))
+    is_snoozed = record.row.status == ExecutionState.SNOOZED
+    if is_snoozed and any(_BUSY_STEP.search(one.error) for one in attempts_of(ctx.view, record)[-1:]):
+        summary = f"{subject} has a step that has begun with its own idempotency key, which its last worker cannot use"
+        found.append(make_explanation("JOURNAL_WARNING", summary, "upgrade the workers of its queue", command))
     if not journal.is_replayed and (name := _late_signal(ctx, journal)):
         summary = f'the signal "{name}" reached {subject} after the wait for it had timed out'
         remedy = (

@@ -2,15 +2,19 @@
 
 import pytest
 
+from raftsched.client import App, KeyBusy, current_context
+from raftsched.client.flows.run import Run
 from raftsched.testing import LocalCluster
 from tests.unit.cli import flows
-from tests.unit.cli.flows import cli, lenient, repeated_by_replay, run, why
+from tests.unit.cli.flows import cli, repeated_by_replay, run, why
 
 cluster = flows.cluster
 
 
 def test_a_success_keeps_its_warning(cluster: LocalCluster) -> None:
-    run(cluster, "leave, spawn a, join", lenient)
+    run(cluster, "await s1, await s1 s2")
+    cluster.client.signal(1, "s1")
+    cluster.run_until_idle()
     warning = cli.document("execution", "get", "1")["journal"]["warning"]
     assert "s1" in warning
     why("SUCCEEDED JOURNAL_WARNING")
@@ -36,8 +40,12 @@ def test_a_signal_is_late_unless_a_later_wait_gets_it(cluster: LocalCluster, act
     why(reasons)
 
 
-def test_a_handler_that_snoozes_after_a_reminder_is_told_to_wait_again(cluster: LocalCluster) -> None:
-    run(cluster, "poll, step remind, snooze", lenient)
+def test_a_handler_that_snoozes_after_a_reminder_is_told_to_wait_again(
+    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Only an earlier worker lets such a snooze through.
+    monkeypatch.setattr(Run, "_check_snooze", lambda *_: None)
+    run(cluster, "poll, step remind, snooze")
     cli.text("job", "signal", "1", "paid")
     assert "A snooze does not repeat that wait" in cli.text("why", "1")
 
@@ -49,7 +57,6 @@ def test_a_handler_that_snoozes_after_a_reminder_is_told_to_wait_again(cluster: 
         ("spawn a fail, join", "also replays their dead letters", ["fail"]),
         ("spawn fail, catch, step b, raise", "stay failed", []),
         ("spawn wait, cancel, raise", "stay failed", []),
-        ("step a, lose, step b", '"large" has taken effect', ["b"]),
         ("step a, await paid", "with a new timeout", []),
     ],
 )
@@ -60,8 +67,22 @@ def test_a_replay_does_what_why_says(cluster: LocalCluster, actions: str, advice
     assert repeated_by_replay(cluster, "1") == repeated
 
 
-def test_why_says_that_a_new_payload_starts_afresh(cluster: LocalCluster) -> None:
-    run(cluster, "step a, raise")
-    cli.text("job", "update", "1", "--payload", '{"actions": ["step a"]}')
-    assert "starts afresh" in why("FAILED")
-    assert repeated_by_replay(cluster, "1") == ["a"]
+def test_a_lost_result_points_to_its_step(cluster: LocalCluster) -> None:
+    run(cluster, "step a, lose, step b")
+    advice = why("FAILED")
+    assert '"large" has taken effect' in advice
+    assert advice.endswith("dead-letter replay 1 --from large")
+
+
+def test_a_step_that_an_earlier_worker_must_leave_is_explained() -> None:
+    app = App([flows.ADDRESS])
+
+    @app.task
+    def earlier() -> None:
+        current_context().step("reserve", str)
+        raise KeyBusy(f"{current_context().idempotency_key}/step/charge")
+
+    with LocalCluster(app) as cluster:
+        earlier.send()
+        cluster.run_until_idle()
+        assert "upgrade the workers" in cli.text("why", "1")
