@@ -20,7 +20,7 @@ from raftsched.client.attempt.retrying_steps import RetryingSteps
 from raftsched.client.calls.key_calls import KeyCalls
 from raftsched.client.calls.workflow_calls import WorkflowCalls
 from raftsched.client.errors import InvalidField, RaftschedError, ResultRemoved
-from raftsched.client.flows.run import Run, checking
+from raftsched.client.flows.run import Run, checking, step_key
 from raftsched.client.messages.fields import enum_value
 from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.messages.results import MAX_RESULT_BYTES
@@ -151,7 +151,16 @@ class Context:
 
     @property
     def idempotency_key(self) -> str:
-        """A key that identifies the occurrence, and is the same for all its attempts.
+        """A key for the calling code's side effect: the step's own key inside a step, and else `run_idempotency_key`.
+
+        A step's key is the same for all its tries, runs and replays, until a replay forgets the step's result. A thread
+        that the step starts sees that key only if it has the step's context variables, as with `asyncio.to_thread`.
+        """
+        return step_key.get() or self.run_idempotency_key
+
+    @property
+    def run_idempotency_key(self) -> str:
+        """A key that identifies the occurrence, and is the same for all its attempts and steps.
 
         It consists of the job id, "@", and `scheduled_for` in milliseconds since the epoch.
         """
@@ -176,7 +185,7 @@ class Context:
         Use plain `with` in a handler that runs in a thread or a process.
 
         Args:
-            key: The key, within the job's namespace. Default: `idempotency_key`.
+            key: The key, within the job's namespace. Default: `idempotency_key`, so each step has its own.
             keep: How long the key is stored after its last change, as a timedelta or in seconds. It never expires while
                 the attempt that claimed it is in progress. Default: 7 days, and beyond that while the execution is
                 unfinished or can be replayed.
@@ -390,10 +399,15 @@ class Context:
         The result is stored as JSON of up to 1 MiB, and has the type of the function's return annotation. Without an
         annotation, it keeps its own type. A result that cannot be stored fails the execution permanently.
 
-        If the handler catches the function's error and goes on to another step, spawn or wait, later runs get that
-        error without the call. It keeps its class, its cause, and those arguments and attributes that fit into JSON.
+        A failed step is retried by the job's policy, and the handler gets only a permanent error or the last try's.
+        RetryAfter from the function sets the next pause, and so does Snooze, which uses no try. Between two tries the
+        execution sleeps, so **the code before the step runs again**; see `sleep`. A step that is concurrent, or whose
+        job starts at most once, keeps its slot during the pauses instead.
 
-        The function runs again after any other error, or if the worker dies before the result is stored. It must not
+        If the handler catches the step's error and goes on to another step, spawn or wait, later runs get that error
+        without the call. It keeps its class, its cause, and those arguments and attributes that fit into JSON.
+
+        The function also runs again if the worker dies before the result is stored; see `idempotency_key`. It must not
         spawn or wait, nor call a step. No step begins after a cancel, and a draining worker leaves a new step to
         another worker.
         """
@@ -414,16 +428,9 @@ class Context:
         return await self._family().steps.call(self._calls, name, partial(function, *args, **kwargs))
 
     def with_retry(self, retry: RetryPolicy) -> RetryingSteps:
-        """Returns an object whose `step` and `astep` retry a failed step by this policy.
+        """Returns an object whose `step` and `astep` retry a failed step by this policy instead of the job's.
 
             draft = context.with_retry(RetryPolicy(max_attempts=10)).step("draft", ask_model, ticket)
-
-        The handler gets the step's error only after the last try, or if the error is permanent or not retryable. If the
-        handler ends with that error, the execution becomes a dead letter. RetryAfter from the function sets the next
-        pause, and so does Snooze, which uses no try.
-
-        Between two tries the execution sleeps, so **the code before the step runs again**; see `sleep`. A step that is
-        concurrent or nested, or whose job starts at most once, keeps its slot during the pauses instead.
 
         Raises InvalidField.
         """
@@ -431,7 +438,7 @@ class Context:
         from raftsched.client.flows.step_retries import StepPolicy
 
         with checking():
-            return RetryingSteps(self._family().steps, StepPolicy(retry))
+            return RetryingSteps(self._family().steps, StepPolicy.of(retry))
 
     def _family(self) -> "Family":
         """Returns this run's Family, creating it if needed. Concurrent threads get the same object."""
@@ -445,7 +452,7 @@ class Context:
                 self._block,
                 self._index,
                 namespace=self.namespace,
-                idempotency_key=self.idempotency_key,
+                idempotency_key=self.run_idempotency_key,
                 stopped=partial(_stop_of, weakref.ref(self)),
             ),
         )

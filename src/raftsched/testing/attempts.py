@@ -37,6 +37,8 @@ class Ran:
     error: BaseException | None
     snoozed: bool
     queue: str = "default"
+    # The first error of a step that the job's retry policy has kept from the handler; None if there is none.
+    step_error: BaseException | None = None
 
     def json(self) -> Any:
         """Returns the result, decoded from JSON. Raises ValueError."""

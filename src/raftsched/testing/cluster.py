@@ -60,7 +60,8 @@ class LocalCluster:
         workers: The workers whose handlers run; see `add_worker`.
         now: The time at which the clock starts. Default: this machine's time.
         raise_errors: If true, a failed attempt stops the call that ran it, and that call raises the handler's error.
-            The failure is reported to the cluster in either case. The attribute may be changed later.
+            So does a step's error that the job's policy retries. The failure is reported to the cluster in either case.
+            The attribute may be changed later.
 
     Raises InvalidField, and RuntimeError while another LocalCluster is open.
     """
@@ -252,12 +253,13 @@ class LocalCluster:
 
     def _raise_if_failed(self, ran: list[Ran]) -> list[Ran]:
         __tracebackhide__ = True
-        if ran and (last := ran[-1]).error is not None and self._must_raise(last):
-            last.error.add_note(
-                f"Attempt {last.attempt} of {last.handler!r} failed with this error at {last.time.isoformat()}."
+        if ran and (error := (last := ran[-1]).error or last.step_error) is not None and self._must_raise(last):
+            failed = "Attempt" if last.error is not None else "A step in attempt"
+            error.add_note(
+                f"{failed} {last.attempt} of {last.handler!r} failed with this error at {last.time.isoformat()}."
                 " With `raise_errors = False` the LocalCluster continues after a failure."
             )
-            raise last.error
+            raise error
         return ran
 
     def _must_raise(self, ran: Ran) -> bool:
@@ -265,7 +267,8 @@ class LocalCluster:
 
         Ctrl-C and the test runner's own exceptions, such as a timeout, always are.
         """
-        return ran.error is not None and (self.raise_errors or not isinstance(ran.error, Exception | SystemExit))
+        error = ran.error or ran.step_error
+        return error is not None and (self.raise_errors or not isinstance(error, Exception | SystemExit))
 
     def _check_idle(self) -> None:
         if self._is_closed:

@@ -164,6 +164,7 @@ class WorkerSession:
             if isinstance(error, FinalFailure):
                 error.error.add_note(f"The execution is not retried: {error.reason}.")
                 error = error.error
+        retried = context.family.steps.retried_error if context.family is not None else None
         return Ran(
             handler=context.handler,
             job_id=context.job_id,
@@ -176,6 +177,7 @@ class WorkerSession:
             error=error and error.with_traceback(user_traceback(error)),
             snoozed=failure is not None and failure.snooze,
             queue=context.queue,
+            step_error=retried and retried.with_traceback(user_traceback(retried)),
         )
 
     def refills_ms(self) -> list[int]:

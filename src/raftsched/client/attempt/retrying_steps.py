@@ -22,7 +22,7 @@ class RetryingSteps:
         self._policy = policy
 
     def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Works like `Context.step`, but raises the function's error only after the last try."""
+        """Works like `Context.step`, but with this policy in place of the job's."""
         calls = BlockingCalls(self._steps.run.calls)
         return cast(R, calls.wait(self._steps.call(calls, name, partial(function, *args, **kwargs), self._policy)))
 

@@ -18,6 +18,8 @@ class _Failure(NamedTuple):
     spawn: int = 0
     is_concurrent: bool = False
     is_remembered: bool = False
+    # Whether the step's retry policy has allowed no further try.
+    is_last_try: bool = False
 
 
 class Failures:
@@ -33,22 +35,24 @@ class Failures:
         # The steps and waits whose latest calls have failed or timed out, by their descriptions.
         self._latest: dict[str, _Failure] = {}
         self.has_step_snoozed = False
-        # By the error's id, the errors after which a step's retry policy has allowed no further try, with that step.
-        self._exhausted: dict[int, tuple[BaseException, Identity]] = {}
+        # Whether a step has had a retryable error in its last try.
+        self.has_used_up_tries = False
 
     def begin_call(self) -> None:
         self.calls += 1
         self._caught.update(id(one.error) for one in self._sources(sys.exception()))
 
-    def add_step(self, error: BaseException, call: Identity, *, is_concurrent: bool, is_remembered: bool) -> None:
-        failure = _Failure(error, self.calls, call.name, is_concurrent=is_concurrent, is_remembered=is_remembered)
+    def add_step(
+        self,
+        error: BaseException,
+        call: Identity,
+        *,
+        is_concurrent: bool,
+        is_remembered: bool,
+        is_last_try: bool = False,
+    ) -> None:
+        failure = _Failure(error, self.calls, call.name, 0, is_concurrent, is_remembered, is_last_try)
         self._raised[id(error)] = self._latest[str(call)] = failure
-
-    def add_exhausted(self, error: BaseException, call: Identity) -> None:
-        self._exhausted[id(error)] = error, call
-
-    def is_exhausted(self, error: BaseException, call: Identity) -> bool:
-        return id(error) in self._exhausted and self._exhausted[id(error)][1] == call
 
     def add_child(self, error: BaseException, spawn: int) -> None:
         self._raised[id(error)] = _Failure(error, self.calls, spawn=spawn)
@@ -86,26 +90,18 @@ class Failures:
         def is_final(one: _Failure) -> bool:
             return one.step not in reopened_steps and (one.is_remembered or one.calls < self.calls)
 
-        # A retry is of use if it calls any failed step again, such as a fallback whose error the handler has dropped.
         called_again = [one for one in self._latest.values() if one.step and not is_final(one)]
-        retries_another = any(id(one.error) not in self._exhausted for one in called_again)
-        for cause in _causes(error, set()):
-            is_stored = cause in self._raised and is_final(self._raised[cause])
-            if cause in self._exhausted and not (is_stored and retries_another):
-                return f"the retry policy of {self._exhausted[cause][1]} allows no further try"
-
+        if ended := next((one for one in called_again if one.is_last_try), None):
+            return f"the retry policy of the step {ended.step!r} allows no further try"
+        # A retry is of use if it calls any other failed step again, such as a compensation that has timed out.
         sources = self._sources(error)
         if sources and not called_again and all(one.step and is_final(one) for one in sources):
-            return (
-                f"this error of the step {sources[0].step!r} is final, because the handler went on after it; give the"
-                " step a retry policy, with ctx.with_retry(policy).step(...), to retry it before the handler sees its"
-                " error"
-            )
+            return f"this error of the step {sources[0].step!r} is final, because the handler went on after it"
         return None
 
     def _has_gone_past(self, failure: _Failure) -> bool:
         if failure.is_concurrent:
-            return id(failure.error) in self._caught
+            return id(failure.error) in self._caught or (failure.is_last_try and failure.calls < self.calls)
         return not failure.spawn or failure.calls < self.calls
 
     def _sources(self, error: BaseException | None) -> list[_Failure]:

@@ -53,6 +53,8 @@ _MAX_UNHANDLED = 1_000
 _MAX_NAME_LENGTH = 150
 
 in_step: ContextVar[bool] = ContextVar("raftsched_in_step", default=False)
+# The idempotency key of the step that is running; empty outside of one, and for a step that has the run's key (J16).
+step_key: ContextVar[str] = ContextVar("raftsched_step_key", default="")
 _in_operation: "ContextVar[Operation | None]" = ContextVar("raftsched_in_operation", default=None)
 
 
@@ -63,8 +65,6 @@ class Operation:
     kind: str
     # The step whose function, or the spawn whose iterable, has called it.
     outer: "Operation | None" = field(default_factory=_in_operation.get)
-    # The kinds and names of the operations inside it, at any depth.
-    inner: list[tuple[str, str | None]] = field(default_factory=list)
     # Whether another operation has been in progress at the same time.
     is_concurrent: bool = False
     # For a step: whether its claim was sent, and whether it has failed and only its error remains to be recorded.
@@ -72,6 +72,8 @@ class Operation:
     has_failed: bool = False
     # For a step: whether it is between two tries, and its sleep may yet suspend the run.
     is_pausing: bool = False
+    # For a step: whether it must begin no further try (J19).
+    gives_up: bool = False
     # Each is resolved when the operation ends, or clears one of the flags above.
     waiters: list[Future[None]] = field(default_factory=list)
     loop: asyncio.AbstractEventLoop | None = field(default_factory=asyncio._get_running_loop)
@@ -79,13 +81,6 @@ class Operation:
     @property
     def is_nested(self) -> bool:
         return self.outer is not None
-
-    def outers(self) -> Iterator["Operation"]:
-        """Yields the operations around this one."""
-        outer = self.outer
-        while outer is not None:
-            yield outer
-            outer = outer.outer
 
     @property
     def can_end(self) -> bool:
@@ -125,6 +120,8 @@ class Run:
         self.lock = threading.Lock()
         self.journal = Journal()
         self._running: set[Operation] = set()
+        # The steps among those that were in progress when another step's error reached the handler.
+        self._siblings: set[Operation] = set()
         # The kind, and the key or name, of each spawn and step that is in progress or has succeeded.
         self.used: set[tuple[str, str | None]] = set()
 
@@ -185,10 +182,24 @@ class Run:
             calls.refuse_event_loop()
         # After a timeout around `asyncio.gather`, the handler continues before all steps have recorded their errors.
         await self.wait_for(calls, lambda operation: operation.has_failed or operation.is_pausing)
+        if self._siblings and not (in_step.get() or self.is_closed):
+            await self._end_siblings(calls)
         self.refuse_if_ended()
         if self.is_closed and not in_step.get():
             # The call would make the cluster take the run's failures for handled.
             raise PermanentError("the handler has ended, so the tasks that it has left running can make no more calls")
+
+    def mark_siblings(self, failed: Operation) -> None:
+        """Notes the steps that are in progress when this step's error reaches the handler."""
+        with self.lock:
+            self._siblings.update(one for one in self._running if one.kind == "step" and one is not failed)
+
+    async def _end_siblings(self, calls: Calls) -> None:
+        """The handler's call may be a compensation, which no try of an earlier step must overtake (J19)."""
+        with self.lock:
+            for operation in self._siblings:
+                operation.gives_up = True
+        await self.wait_for(calls, lambda operation: operation.gives_up and operation.can_end)
 
     def refuse_if_ended(self) -> None:
         if self._refusal is not None:
@@ -212,9 +223,8 @@ class Run:
         self._wake_waiters(operation)
 
     async def snooze_from_step(self, calls: Calls, operation: Operation, delay_s: float, reason: str) -> NoReturn:
-        """Abandons a step and those around it, lets the other steps in progress finish, and then snoozes."""
-        for abandoned in (operation, *operation.outers()):
-            self.idle(abandoned)
+        """Abandons a step, lets the other steps in progress finish, and then snoozes."""
+        self.idle(operation)
         await self.wait_for(calls, lambda other: other.has_begun and other.can_end)
         self.snooze(delay_s, reason)
 
@@ -238,8 +248,6 @@ class Run:
             if other is not None:
                 other.is_concurrent = operation.is_concurrent = True
             self.used.add((kind, name))
-            for outer in operation.outers():
-                outer.inner.append((kind, name))
             self._running.add(operation)
             self.failures.begin_call()
         outside = _in_operation.set(operation)
@@ -251,6 +259,7 @@ class Run:
         finally:
             with self.lock:
                 self._running.remove(operation)
+                self._siblings.discard(operation)
             self._wake_waiters(operation)
             _in_operation.reset(outside)
 
@@ -334,7 +343,7 @@ class Run:
             self.end(error)
 
     async def close(self, calls: Calls, error: BaseException | None) -> None:
-        """Waits for the steps whose outcomes must be stored before the handler's own. Only inner steps begin later."""
+        """Waits for the steps whose outcomes must be stored before the handler's own."""
         self.is_closed = True
         # `asyncio.gather` raises while its other steps are in progress, and a retry would repeat those.
         awaits_all = isinstance(error, Exception)
@@ -376,7 +385,7 @@ class Run:
         """Makes the failure permanent if rule J14 or J15 says so."""
         reason = self.failures.why_final(error, reopened_steps)
         if reason and self.ending is None and not report_of(error).permanent:
-            self.ending = FinalFailure(error, reason)
+            self.ending = FinalFailure(error, reason, is_last_attempt=self.failures.has_used_up_tries)
 
     def _check_snooze(self, reopened_steps: set[str]) -> None:
         """Applies rule J11."""

@@ -32,17 +32,22 @@ _PART_LIMITS_BYTES = (4096, 512, 64)
 _MAX_ERRORS = 20
 # The details of a step that the handler has cancelled, as `asyncio.timeout` does.
 INTERRUPTED = b'{"interrupted":true}'
-# The start of the details of an error that has lost an attribute.
-_PARTIAL = b'{"partial":true'
 _SECRET_HEADER = re.compile("cookie|auth|token|secret|key|session", re.IGNORECASE)
 
 
-def stored_error(error: BaseException, pause_ms: int | None = None, *, is_last_try: bool = False) -> StepError:
-    """`pause_ms` is the time until the step's next try. `is_last_try` says that its policy allows no more (J14)."""
+def stored_error(
+    error: BaseException, pause_ms: int | None = None, *, is_last_try: bool = False, is_spared: bool = False
+) -> StepError:
+    """`pause_ms` is the time until the step's next try. `is_last_try` says that its policy allows no more (J14).
+
+    `is_spared` says that the failure has used up no try.
+    """
     if isinstance(error, asyncio.CancelledError):
         return StepError(message="the handler has cancelled the step", error_class="TimeoutError", details=INTERRUPTED)
     stored = StepError(message=truncate(_text(error)), error_class=class_names(error)[0])
     verdict = {"last_try": True} if is_last_try else {} if pause_ms is None else {"pause_ms": pause_ms}
+    if is_spared:
+        verdict["spared"] = True
     if verdict:
         stored.details = to_compact_json(verdict).encode()
     for limit_bytes in _PART_LIMITS_BYTES:
@@ -73,14 +78,17 @@ def stored_pause_ms(stored: StepError) -> int | None:
 
 def was_last_try(stored: StepError) -> bool:
     """Whether the step's retry policy has allowed no further try after this error."""
+    return _has_flag(stored, "last_try")
+
+
+def was_spared(stored: StepError) -> bool:
+    return _has_flag(stored, "spared")
+
+
+def _has_flag(stored: StepError, name: str) -> bool:
     with _Optional("its verdict"):
-        return b'"last_try"' in stored.details and json.loads(stored.details).get("last_try") is True
+        return name.encode() in stored.details and json.loads(stored.details).get(name) is True
     return False
-
-
-def is_partial(stored: StepError) -> bool:
-    """Whether the rebuilt error lacks an attribute of the original."""
-    return stored.details.startswith(_PARTIAL)
 
 
 class _Writer(Shapes):

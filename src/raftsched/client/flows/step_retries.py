@@ -7,6 +7,7 @@ import math
 import random
 from dataclasses import replace
 from datetime import timedelta
+from typing import Self
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.flows.sleeps import YEAR
@@ -25,9 +26,22 @@ _LONGEST_ELAPSED_MS = YEAR // timedelta(milliseconds=1)
 
 
 class StepPolicy:
-    """A valid retry policy, with its defaults filled in. Raises InvalidField."""
+    """A retry policy, with its defaults filled in."""
 
-    def __init__(self, policy: RetryPolicy) -> None:
+    def __init__(self, given: job_pb2.RetryPolicy) -> None:
+        self.max_attempts = given.max_attempts or _DEFAULT_ATTEMPTS
+        self._initial_ms = given.initial_backoff.ToMilliseconds() if given.HasField("initial_backoff") else 1_000
+        self._max_ms = max(self._initial_ms, _DEFAULT_MAX_BACKOFF_MS)
+        if given.HasField("max_backoff"):
+            self._max_ms = given.max_backoff.ToMilliseconds()
+        self._multiplier = given.multiplier or _DEFAULT_MULTIPLIER
+        self._max_elapsed_ms = given.max_elapsed.ToMilliseconds() if given.HasField("max_elapsed") else None
+        self._jitter, self._backoff = given.jitter, given.backoff
+        self._non_retryable = frozenset(given.non_retryable_errors)
+
+    @classmethod
+    def of(cls, policy: RetryPolicy) -> Self:
+        """Returns a step's own policy. Raises InvalidField."""
         require(policy, RetryPolicy, "retry")
         if policy.initial_backoff is None:
             policy = replace(
@@ -35,25 +49,25 @@ class StepPolicy:
             )
         with within("retry"):
             set_retry(given := job_pb2.RetryPolicy(), policy)
-            self.max_attempts = given.max_attempts or _DEFAULT_ATTEMPTS
-            self._initial_ms = given.initial_backoff.ToMilliseconds()
-            self._max_ms = max(self._initial_ms, _DEFAULT_MAX_BACKOFF_MS)
-            if given.HasField("max_backoff"):
-                self._max_ms = given.max_backoff.ToMilliseconds()
-            self._multiplier = given.multiplier or _DEFAULT_MULTIPLIER
-            self._max_elapsed_ms = given.max_elapsed.ToMilliseconds() if given.HasField("max_elapsed") else None
-            self._jitter, self._backoff = given.jitter, given.backoff
-            self._non_retryable = frozenset(given.non_retryable_errors)
-            self._check()
+            (own := cls(given))._check()
+        return own
 
-    def pause_ms(self, report: Report, tries: int, elapsed_ms: float) -> int | None:
-        """Returns the pause after this many failed tries, of which the last has this report; None if no try follows."""
-        if report.snooze:
-            return report.retry_after_ms
-        if report.permanent or tries >= self.max_attempts or not self._non_retryable.isdisjoint(report.classes):
-            return None
-        pause_ms = report.retry_after_ms or round(self._backoff_ms(tries) * (1 - self._jitter * random.random()))
-        return pause_ms if self._max_elapsed_ms is None or elapsed_ms + pause_ms <= self._max_elapsed_ms else None
+    def retries(self, report: Report) -> bool:
+        """Whether the error is of a kind that may be retried."""
+        return not report.permanent and self._non_retryable.isdisjoint(report.classes)
+
+    def allows(self, number: int, elapsed_ms: float) -> bool:
+        """Whether the try with this number may begin, this long after the first."""
+        return number <= self.max_attempts and (self._max_elapsed_ms is None or elapsed_ms <= self._max_elapsed_ms)
+
+    def pause_ms(self, report: Report, tries: int) -> int:
+        """Returns the pause after this many failed tries, of which the last has this report."""
+        return report.retry_after_ms or round(self._backoff_ms(tries) * (1 - self._jitter * random.random()))
+
+    def longest_wait(self) -> timedelta:
+        """Returns the sum of all backoffs, without jitter, in whole seconds."""
+        total_ms = sum(map(self._backoff_ms, range(1, self.max_attempts)))
+        return timedelta(seconds=round(min(total_ms, self._max_elapsed_ms or total_ms) / 1000))
 
     def _backoff_ms(self, tries: int) -> float:
         if self._backoff == job_pb2.BACKOFF_FIXED:

@@ -1,7 +1,7 @@
-"""Runs a handler's remembered steps (rules J3 to J6, J14).
+"""Runs a handler's remembered steps (rules J3 to J6, J14, J16, J19).
 
-A step claims a dedup key, and completes it with its outcome. With a retry policy, each try does that, and a sleep lies
-between two tries. A step that must not suspend the run *pauses in place* instead: its tries share one claim.
+Each try of a step claims a dedup key, and completes it with its outcome. A sleep lies between two tries. A step that
+must not suspend the run *pauses in place* instead, and keeps its slot.
 """
 
 import asyncio
@@ -11,7 +11,7 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from datetime import timedelta
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, NoReturn
 
 from google.protobuf.message import Message
@@ -20,21 +20,22 @@ from raftsched.client.attempt.dedup import BlockingCalls, Calls, KeyBusy
 from raftsched.client.attempt.draining import Draining
 from raftsched.client.flows import sleeps, transactions
 from raftsched.client.flows.journal import STEP, Identity
-from raftsched.client.flows.run import Operation, Run, check_name, checking, in_step
+from raftsched.client.flows.run import Operation, Run, check_name, checking, in_step, step_key
 from raftsched.client.flows.step_errors import (
     INTERRUPTED,
     rebuilt_error,
     stored_error,
     stored_pause_ms,
     was_last_try,
+    was_spared,
 )
 from raftsched.client.flows.step_retries import StepPolicy
 from raftsched.client.flows.values import StepCodec
-from raftsched.client.messages.failure_reports import PlainFailure, report_of
+from raftsched.client.messages.failure_reports import PlainFailure, Report, report_of
 from raftsched.client.messages.fields import build
 from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.messages.results import MAX_STEP_RESULT_BYTES, reject_unevaluated
-from raftsched.client.outcomes import Snooze, Suspended
+from raftsched.client.outcomes import Snooze, StepFailed, Suspended
 from raftsched.v1 import child_pb2, dedup_pb2
 
 logger = logging.getLogger(__name__)
@@ -63,13 +64,21 @@ class Steps:
     ) -> None:
         self.run = run
         self.block = block
+        self._settings = block.settings_of(index)
         # Such a run continues during a drain, because a snooze would fail its attempt.
-        self.starts_once = block.settings_of(index).at_most_once_grace_ms > 0
+        self.starts_once = self._settings.at_most_once_grace_ms > 0
         self.namespace = namespace
         self.idempotency_key = idempotency_key
         self.stopped = stopped
         # By name, the number of this run's calls whose errors are in the journal.
         self.repeats: Counter[str] = Counter()
+        # For a test cluster: the first error that the job's policy has kept from the handler.
+        self.retried_error: BaseException | None = None
+
+    @cached_property
+    def job_policy(self) -> StepPolicy | None:
+        """The policy of the steps that have none of their own; None if the node does not send the job's."""
+        return StepPolicy(self._settings.retry) if self._settings.HasField("retry") else None
 
     async def call(self, calls: Calls, name: str, function: "partial[Any]", policy: StepPolicy | None = None) -> Any:
         check_name(name)
@@ -102,13 +111,14 @@ class _Step:
         self._calls = calls
         self._operation = operation
         self._identity = Identity(STEP, name, steps.repeats[name])
-        self._is_nested = in_step.get()
-        self._policy = policy
-        # The number of tries that have failed, in this run or earlier ones.
-        self._failures = 0
+        self._own_policy = policy
+        # The number of tries that have failed, in this run or earlier ones, and of those that were spared.
+        self._failures = self._spared = 0
+        # The error of the latest try, with which the step gives up (J19).
+        self._last_error: BaseException | child_pb2.StepError | None = None
         # The Unix time of the first try.
         self._began_s = sleeps.now_s()
-        # A cancellation that `_ask` has delayed.
+        # A cancellation that is delayed until the journal has it.
         self._cancellation: asyncio.CancelledError | None = None
 
     async def result(self, function: Callable[[], Any], codec: StepCodec) -> bytes:
@@ -116,19 +126,16 @@ class _Step:
         while True:
             if (entry := await self._look_up()) is None:
                 claim = await self._claim()
-                outcome = claim.result if claim.completed else await self._perform(function, codec)
+                outcome = claim.result if claim.completed else await self._perform(function, codec, claim)
                 if isinstance(outcome, bytes):
                     return self._unless_cancelled(outcome)
-                await self._sleep(outcome)
+                await self._pause(outcome, is_in_place=not self._operation.is_pausing)
             elif (pause_ms := stored_pause_ms(entry.error)) is not None:
-                if not self._failures:
-                    self._began_s = entry.start_time.ToMilliseconds() / 1000
-                self._failures += 1
-                await self._sleep(timedelta(milliseconds=pause_ms))
+                await self._resume_pause(entry, pause_ms)
             elif not self._run.is_left_behind(entry):
                 return await self._remembered(entry)
             else:
-                self._failures, self._began_s = 0, sleeps.now_s()
+                self._failures, self._spared, self._began_s = 0, 0, sleeps.now_s()
             self._steps.repeats[self._identity.name] += 1
             self._identity = self._identity._replace(repeat=self._identity.repeat + 1)
 
@@ -139,7 +146,7 @@ class _Step:
 
     def _unless_cancelled(self, stored: bytes) -> bytes:
         if self._cancellation is not None:
-            if self._steps.stopped() is None and not self._is_nested:
+            if self._steps.stopped() is None:
                 # This run would take the branch of a timeout, and all later runs that of the success.
                 self._run.snooze(0, f"{self._identity} was cancelled just after it had succeeded")
             raise self._cancellation
@@ -156,19 +163,19 @@ class _Step:
                     await asyncio.sleep(0)
             raise rebuilt_error(entry.error)
         except BaseException as error:
-            self._count_failure(error, is_concurrent=entry.concurrent, is_remembered=True)
-            if was_last_try(entry.error):
-                self._run.failures.add_exhausted(error, self._identity)
+            is_last = was_last_try(entry.error)
+            self._count_failure(error, is_concurrent=entry.concurrent, is_remembered=True, is_last_try=is_last)
             raise
 
     async def _claim(self) -> dedup_pb2.ClaimResponse:
         run = self._run
         self._refuse_after_stop()
-        if self._steps.block.draining and not (self._is_nested or self._steps.starts_once):
+        if self._steps.block.draining and not (self._steps.starts_once or self._is_giving_up):
             await self._hand_over()
         self._operation.has_begun = True
+        fields = self._fields(uses_own_key=self._steps.block.batch.has_detailed_journals)
         with checking():
-            request = build(dedup_pb2.ClaimRequest, **self._fields(), **run.lease, keep_while_unfinished=True)
+            request = build(dedup_pb2.ClaimRequest, **fields, **run.lease, keep_while_unfinished=True)
         claim: dedup_pb2.ClaimResponse = await self._ask(request)
         if not claim.claimed and not claim.completed:
             run.end(KeyBusy(request.key))
@@ -182,63 +189,130 @@ class _Step:
         reason = f"the worker is stopping, and leaves {self._identity} to another worker"
         await self._run.snooze_from_step(self._calls, self._operation, 0, reason)
 
-    async def _perform(self, function: Callable[[], Any], codec: StepCodec) -> bytes | timedelta:
-        """Calls the function under one claim. Returns its stored result, or the length of the sleep before a retry."""
-        pause = None
+    async def _perform(
+        self, function: Callable[[], Any], codec: StepCodec, claim: dedup_pb2.ClaimResponse
+    ) -> bytes | timedelta:
+        """Makes the try that was claimed. Returns its stored result, or the pause before the next try."""
+        snooze = None
         while True:
-            outside = in_step.set(True)
+            outside, outer_key = in_step.set(True), step_key.set(claim.step_key)
             try:
-                if pause is not None:
-                    await self._pause_in_place(pause)
-                if self._cancellation is not None:
-                    raise self._cancellation
+                if snooze is not None:
+                    await self._pause_in_place(snooze)
+                if self._is_giving_up:
+                    raise self._error_to_give_up_with()
                 self._refuse_after_stop()
                 with transactions.installed.watching() as writes:
                     value = function()
                     if inspect.isawaitable(value) and not isinstance(self._calls, BlockingCalls):
                         value = await value
             except (Exception, asyncio.CancelledError) as error:
-                if (pause := await self._pause_after(error)) is None:
-                    await self._record_error(error)
+                policy = self._own_policy or self._steps.job_policy
+                if policy is None or not isinstance(error, Exception) or self._is_over:
+                    await self._record_error(error, is_last_try=False)
                     raise
-                self._abandon_after_handler()
-                if self._may_suspend and self._run.begin_pause_if_alone(self._operation):
-                    await self._ask(self._completion(b"", error=stored_error(error, pause // _MS)))
+                if (report := report_of(error)).snooze:
+                    snooze = await self._snooze(report)
+                elif (pause := await self._retry(error, report, policy, is_spared=claim.is_spared)) is not None:
                     return pause
+                else:
+                    await self._record_error(error, is_last_try=True)
+                    raise
             else:
                 return await self._store(value, codec, writes)
             finally:
+                step_key.reset(outer_key)
                 in_step.reset(outside)
 
     @property
     def _may_suspend(self) -> bool:
-        return not (self._operation.is_nested or self._steps.starts_once)
+        """False if the step pauses in place even when it runs alone."""
+        return not self._steps.starts_once
 
-    async def _pause_after(self, error: BaseException) -> timedelta | None:
-        """Applies the retry policy to a try's error. Returns None if the handler gets that error."""
-        policy, operation = self._policy, self._operation
-        if policy is None or not isinstance(error, Exception) or self._is_over:
-            return None
-        report = report_of(error)
+    @property
+    def _is_giving_up(self) -> bool:
+        """Whether the function must not be called again, so that the next entry only records the step's end."""
+        return self._cancellation is not None or (self._operation.gives_up and self._last_error is not None)
+
+    def _error_to_give_up_with(self) -> BaseException:
+        if isinstance(last := self._cancellation or self._last_error, BaseException):
+            return last
+        assert last is not None
+        return rebuilt_error(last)
+
+    async def _snooze(self, report: Report) -> timedelta:
+        """Ends the run with the function's snooze, or returns its length if the step must wait for it in place."""
+        operation = self._operation
         # In place, a simulated clock would never reach the time for which the step is waiting.
-        ends_run = not (operation.is_nested or operation.is_concurrent) or sleeps.is_clock_simulated()
-        if report.snooze and ends_run and not (self._steps.starts_once or self._run.is_closed):
+        ends_run = not operation.is_concurrent or sleeps.is_clock_simulated()
+        if ends_run and self._may_suspend and not (self._run.is_closed or operation.gives_up):
             await self._run.snooze_from_step(self._calls, operation, report.retry_after_ms / 1000, report.error)
-        self._failures += not report.snooze
-        if (pause_ms := policy.pause_ms(report, self._failures, (sleeps.now_s() - self._began_s) * 1000)) is None:
-            self._run.failures.add_exhausted(error, self._identity)
+        self._last_error = StepFailed(f"{self._identity} has given up: {report.error}", "raftsched.Snooze")
+        return report.retry_after_ms * _MS
+
+    async def _retry(
+        self, error: Exception, report: Report, policy: StepPolicy, *, is_spared: bool
+    ) -> timedelta | None:
+        """Records a failed try, and returns the pause after it. Returns None instead if the handler gets its error."""
+        operation, steps = self._operation, self._steps
+        if operation.gives_up or not policy.retries(report):
             return None
-        if not report.snooze:
-            text = "try %d of %d of %s has failed, and the next follows in %.1f s: %s"
-            logger.warning(text, self._failures, policy.max_attempts, self._identity, pause_ms / 1000, report.error)
-        # The next try calls the same inner steps, and gets the results of those that have succeeded.
-        self._run.used.difference_update(operation.inner)
+        # In place, a simulated clock would never reach the end of the outage.
+        is_endless = sleeps.is_clock_simulated() and (operation.is_concurrent or not self._may_suspend)
+        is_spared = is_spared and not (steps.starts_once or is_endless)
+        self._failures += 1
+        self._spared += is_spared
+        pause_ms, used = policy.pause_ms(report, self._failures), self._failures - self._spared
+        if not is_spared and not policy.allows(used + 1, (sleeps.now_s() - self._began_s) * 1000 + pause_ms):
+            self._run.failures.has_used_up_tries = True
+            return None
+        text = "%s has failed, with %d of %d tries used, and the next follows in %.1f s: %s"
+        logger.warning(text, self._identity, used, policy.max_attempts, pause_ms / 1000, report.error)
+        if self._may_suspend and not self._run.is_closed:
+            self._run.begin_pause_if_alone(operation)
+        self._last_error, stored = error, stored_error(error, pause_ms, is_spared=is_spared)
+        await self._ask(self._completion(b"", error=stored, is_retried=steps.block.batch.has_detailed_journals))
+        if sleeps.is_clock_simulated() and self._own_policy is None and steps.retried_error is None:
+            steps.retried_error = error
+            error.add_note(
+                f"The handler has not got this error: the job's policy gives {self._identity} {policy.max_attempts}"
+                f" tries, over up to {policy.longest_wait()}. If the handler expects it, add {report.classes[0]!r} to"
+                " the policy's non_retryable_errors."
+            )
         return pause_ms * _MS
 
-    async def _sleep(self, length: timedelta) -> None:
-        """Returns once the sleep after the current try is over. Raises Suspended."""
+    async def _resume_pause(self, failed: child_pb2.JournalEntry, pause_ms: int) -> None:
+        """Counts a try of an earlier run, and waits for what is left of the pause after it."""
+        if not self._failures:
+            self._began_s = failed.start_time.ToMilliseconds() / 1000
+        self._failures += 1
+        self._spared += was_spared(failed.error)
+        self._last_error, journal = failed.error, self._run.journal
+        left_ms = failed.end_time.ToMilliseconds() + pause_ms - sleeps.now_s() * 1000
+        left = min(max(left_ms, 0), pause_ms) * _MS
+        if journal.find(sleeps.pause_after(self._identity)) is not None:
+            await self._pause(pause_ms * _MS, is_in_place=False)
+        elif journal.find(self._identity._replace(repeat=self._identity.repeat + 1)) is None:
+            await self._pause(
+                left, is_in_place=not (self._may_suspend and self._run.begin_pause_if_alone(self._operation))
+            )
+
+    async def _pause(self, length: timedelta, *, is_in_place: bool) -> None:
+        """Returns once the pause after the current try is over, or the step gives up. Raises Suspended."""
         run, operation, call = self._run, self._operation, sleeps.pause_after(self._identity)
-        if await run.look_up(self._calls, call) is None and self._may_suspend:
+        self._abandon_after_handler()
+        if self._cancellation is not None:
+            return
+        if is_in_place:
+            run.idle(operation)
+            try:
+                await self._pause_in_place(length)
+            except asyncio.CancelledError as cancellation:
+                if self._is_over or run.is_closed:
+                    raise
+                self._cancellation, operation.has_failed = cancellation, True
+            return
+        if await run.look_up(self._calls, call) is None:
             # If the journal has the pause, another branch may have begun a step before this run came to it.
             await run.wait_for(self._calls, lambda other: other.has_begun and other is not operation)
             operation.is_pausing = True
@@ -247,13 +321,13 @@ class _Step:
         self._abandon_after_handler()
 
     async def _pause_in_place(self, length: timedelta) -> None:
-        """Waits without giving up the claim or the slot. A stop, a drain or the handler's end ends the wait."""
+        """Waits without giving up the slot. A stop, a drain, the handler's end or rule J19 ends the wait."""
         draining = Draining() if self._steps.starts_once else self._steps.block.draining
         left_s = length.total_seconds()
         if sleeps.is_clock_simulated():
             self._began_s, left_s = self._began_s - left_s, 0
         end_s = time.monotonic() + left_s
-        while self._cancellation is None and not (self._is_over or self._run.is_closed):
+        while not (self._is_giving_up or self._is_over or self._run.is_closed):
             slice_s = max(0, min(end_s - time.monotonic(), _STOP_CHECK_S))
             if draining.wait(slice_s) if isinstance(self._calls, BlockingCalls) else await draining.await_(slice_s):
                 await self._hand_over()
@@ -263,7 +337,7 @@ class _Step:
         self._abandon_after_handler()
 
     def _abandon_after_handler(self) -> None:
-        """Allows no further try once the handler has ended. The step stays open, and so do the steps around it."""
+        """Allows no further try once the handler has ended. The step stays open."""
         if self._run.is_closed:
             raise Suspended(f"the handler has ended, so {self._identity} gets no further try in this run")
 
@@ -299,27 +373,34 @@ class _Step:
         if not writes.defer(on_commit, partial(self._run.used.discard, ("step", self._identity.name))):
             await send()
 
-    async def _record_error(self, error: BaseException) -> None:
+    async def _record_error(self, error: BaseException, *, is_last_try: bool) -> None:
         run = self._run
         if isinstance(error, Snooze):
             run.failures.has_step_snoozed = True
             return
         if not self._is_over:
             self._operation.has_failed = True
-            stored = stored_error(error, is_last_try=run.failures.is_exhausted(error, self._identity))
+            stored = stored_error(error, is_last_try=is_last_try)
             await self._ask(self._completion(b"", error=stored))
-            self._count_failure(error, is_concurrent=self._operation.is_concurrent, is_remembered=False)
+            self._count_failure(
+                error, is_concurrent=self._operation.is_concurrent, is_remembered=False, is_last_try=is_last_try
+            )
 
-    def _count_failure(self, error: BaseException, *, is_concurrent: bool, is_remembered: bool) -> None:
+    def _count_failure(
+        self, error: BaseException, *, is_concurrent: bool, is_remembered: bool, is_last_try: bool
+    ) -> None:
         self._steps.repeats[self._identity.name] += 1
-        self._run.failures.add_step(error, self._identity, is_concurrent=is_concurrent, is_remembered=is_remembered)
+        self._run.failures.add_step(
+            error, self._identity, is_concurrent=is_concurrent, is_remembered=is_remembered, is_last_try=is_last_try
+        )
+        self._run.mark_siblings(self._operation)
 
     def _refuse_after_stop(self) -> None:
         if (stop := self._steps.stopped()) is not None:
             self._run.end(stop)
 
     def _end_without_result(self, why: child_pb2.StepError) -> NoReturn:
-        text = f"{self._identity} has taken effect, but its result is lost: {why.message}. A replay continues with None"
+        text = f"{self._identity} has taken effect, but its result is lost: {why.message}"
         self._run.end(PlainFailure(text, permanent=True))
 
     def _completion(self, result: bytes, **outcome: Any) -> dedup_pb2.CompleteRequest:
@@ -332,7 +413,6 @@ class _Step:
             execution_id=self._run.lease["execution_id"],
             repeat=self._identity.repeat,
             concurrent=self._operation.is_concurrent,
-            nested=self._operation.is_nested,
             **outcome,
         )
         return {"namespace": self._steps.namespace, "key": key, "step": step}

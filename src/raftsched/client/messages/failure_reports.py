@@ -90,10 +90,12 @@ class ReportedFailure(PlainFailure):
 class FinalFailure(ReportedFailure):
     """Stands for a handler's error that no retry could mend. It is reported like that error, but as permanent."""
 
-    def __init__(self, error: BaseException, reason: str) -> None:
+    def __init__(self, error: BaseException, reason: str, *, is_last_attempt: bool = False) -> None:
         self.error = self.__cause__ = error
         self.reason = reason
         report = report_of(error)
+        if is_last_attempt:
+            report = report._replace(classes=(*report.classes[: MAX_CLASSES - 1], LAST_ATTEMPT_CLASS))
         # Lists and `why` show only the first line.
         first, newline, rest = report.error.partition("\n")
         text = truncate(f"{truncate(first, MAX_ERROR_BYTES // 2)} ({reason}){newline}{rest}")

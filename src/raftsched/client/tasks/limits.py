@@ -72,6 +72,9 @@ class TaskLimits:
         limited = copy.copy(job)
         limited.max_attempts = self.max_attempts or job.max_attempts
         limited.run_timeout_ms = self.run_timeout_ms or job.run_timeout_ms
+        if job.HasField("retry"):
+            limited.retry.max_attempts = limited.max_attempts
+            limited.retry.non_retryable_errors.extend(self.non_retryable_errors)
         if self.at_most_once:
             limited.at_most_once_grace_ms = _GRACE_MS
         return limited

@@ -1,0 +1,195 @@
+"""A step is retried by its job's policy, has its own key, and never overtakes a compensation."""
+
+import asyncio
+import contextlib
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+
+from raftsched.client import Context, PermanentError, RetryPolicy, Snooze, Worker, current_context
+from raftsched.client.flows import sleeps
+from raftsched.testing import LocalCluster
+from tests.unit.testing.test_sleeps_and_retries import DAY, THRICE, Service, finish
+
+PATIENT = RetryPolicy(initial_backoff=DAY)
+
+
+@pytest.fixture
+def real_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Makes a pause in place take its time, which a simulated clock otherwise skips."""
+    monkeypatch.setattr(sleeps, "is_clock_simulated", lambda: False)
+
+
+def test_the_handler_never_sees_an_error_that_the_jobs_policy_outlasts(cluster: LocalCluster) -> None:
+    ship, refund = Service(cluster, OSError(), OSError()), Service(cluster)
+
+    def flow(ctx: Context) -> None:
+        try:
+            ctx.step("ship", ship.call)
+        except OSError:
+            ctx.step("refund", refund.call)
+
+    assert (finish(cluster, flow, retry=THRICE).state, ship.calls_s, refund.calls_s) == ("SUCCEEDED", [0, 60, 180], [])
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_tries_do_not_multiply_with_attempts(cluster: LocalCluster, is_replaced: bool) -> None:
+    card = Service(cluster, *(OSError() for _ in range(20)))
+
+    def flow(ctx: Context) -> None:
+        with contextlib.suppress(*[OSError] * is_replaced):
+            ctx.step("card", card.call)
+        raise ValueError
+
+    assert (finish(cluster, flow, retry=THRICE).state, card.calls_s) == ("DEAD_LETTER", [0, 60, 180])
+
+
+@pytest.mark.parametrize(("error", "tries"), [(KeyError, 1), (PermanentError, 1), (OSError, 2)])
+def test_a_tasks_limits_hold_for_the_steps_of_a_job_that_names_none(
+    app: Worker, cluster: LocalCluster, error: type[Exception], tries: int
+) -> None:
+    card = Service(cluster, *(error() for _ in range(20)))
+
+    @app.task(name="pay", retry=RetryPolicy(max_attempts=2, non_retryable_errors=("LookupError",)))
+    def pay() -> None:
+        with contextlib.suppress(error):
+            current_context().step("card", card.call)
+
+    cluster.raise_errors = False
+    cluster.add_worker(app)
+    job = cluster.client.create("pay", payload={})
+    cluster.advance(DAY)
+    assert (next(cluster.client.executions(job.id)).state, len(card.calls_s)) == ("SUCCEEDED", tries)
+
+
+def test_a_test_learns_that_an_expected_error_waits_for_all_tries(app: Worker, cluster: LocalCluster) -> None:
+    @app.handler("flow")
+    def flow(ctx: Context) -> None:
+        with contextlib.suppress(ValueError):
+            ctx.step("parse", int, "x")
+
+    cluster.add_worker(app)
+    cluster.client.create("flow", retry=THRICE)
+    with pytest.raises(ValueError, match=r"'parse' 3 tries, over up to 0:03:00.*add 'ValueError' to.*non_retryable"):
+        cluster.run_until_idle()
+
+
+def test_tries_that_pause_in_place_are_counted_across_runs(cluster: LocalCluster) -> None:
+    hotel = Service(cluster, OSError(), OSError(), Snooze(5), *(OSError() for _ in range(9)))
+
+    async def flow(ctx: Context) -> None:
+        await asyncio.gather(ctx.astep("hotel", hotel.call), ctx.astep("car", int))
+
+    assert (finish(cluster, flow, retry=THRICE).state, len(hotel.calls_s)) == ("DEAD_LETTER", 4)
+
+
+@pytest.mark.usefixtures("real_pauses")
+@pytest.mark.parametrize("moment", ["pause", "snooze", "try fails", "try succeeds"])
+def test_no_try_overtakes_a_compensation(cluster: LocalCluster, moment: str) -> None:
+    effects, outcomes = [], []
+
+    async def flow(ctx: Context) -> None:
+        has_begun, is_caught = asyncio.Event(), asyncio.Event()
+
+        async def hotel() -> None:
+            has_begun.set()
+            if moment.startswith("try"):
+                await is_caught.wait()
+            effects.append("hotel")
+            if moment != "try succeeds":
+                raise Snooze(DAY) if moment == "snooze" else OSError()
+
+        async def car() -> None:
+            await has_begun.wait()
+            raise PermanentError
+
+        booking = asyncio.create_task(ctx.astep("hotel", hotel))
+        try:
+            await asyncio.gather(booking, ctx.astep("car", car))
+        except PermanentError:
+            is_caught.set()
+            await ctx.astep("cancel", effects.append, "cancel")
+        outcomes.extend(type(one).__name__ for one in await asyncio.gather(booking, return_exceptions=True))
+        await ctx.asleep(1)
+
+    assert (finish(cluster, flow, retry=PATIENT).state, effects) == ("SUCCEEDED", ["hotel", "cancel"])
+    assert outcomes == [{"snooze": "StepFailed", "try succeeds": "NoneType"}.get(moment, "OSError")] * 2
+
+
+@pytest.mark.usefixtures("real_pauses")
+def test_a_step_in_a_thread_gives_up_too(cluster: LocalCluster) -> None:
+    hotel, seen = Service(cluster, OSError()), []
+
+    def flow(ctx: Context) -> None:
+        with ThreadPoolExecutor(1) as pool:
+
+            def car() -> None:
+                seen.append(pool.submit(ctx.step, "hotel", book))
+                has_begun.wait()
+                raise PermanentError
+
+            def book() -> None:
+                has_begun.set()
+                hotel.call()
+
+            has_begun = threading.Event()
+            with contextlib.suppress(PermanentError):
+                ctx.step("car", car)
+            ctx.step("cancel", int)
+
+    assert (finish(cluster, flow, retry=PATIENT).state, len(hotel.calls_s)) == ("SUCCEEDED", 1)
+    assert isinstance(seen[0].exception(), OSError)
+
+
+@pytest.mark.usefixtures("real_pauses")
+def test_a_task_group_cancels_a_pause_in_every_run(cluster: LocalCluster) -> None:
+    hotel = Service(cluster, OSError())
+
+    async def flow(ctx: Context) -> None:
+        async def car() -> None:
+            while not hotel.calls_s:  # noqa: ASYNC110
+                await asyncio.sleep(0)
+            raise PermanentError
+
+        with contextlib.suppress(ExceptionGroup):
+            async with asyncio.TaskGroup() as group:
+                group.create_task(ctx.astep("hotel", hotel.call))
+                group.create_task(ctx.astep("car", car))
+        await ctx.asleep(2 * DAY)
+
+    assert (finish(cluster, flow, retry=PATIENT).state, len(hotel.calls_s)) == ("SUCCEEDED", 1)
+
+
+def test_steps_keep_their_tries_while_the_handler_waits_for_all(cluster: LocalCluster) -> None:
+    hotel, car = Service(cluster, OSError(), OSError()), Service(cluster, PermanentError())
+
+    async def flow(ctx: Context) -> None:
+        await asyncio.gather(ctx.astep("car", car.call), ctx.astep("hotel", hotel.call), return_exceptions=True)
+        await ctx.astep("mail", int)
+
+    assert (finish(cluster, flow, retry=THRICE).state, len(hotel.calls_s)) == ("SUCCEEDED", 3)
+
+
+def test_each_step_has_one_key_for_all_its_tries(cluster: LocalCluster) -> None:
+    keys: dict[str, list[str]] = {"run": [], "charge": [], "refund": []}
+    effects: list[Any] = []
+
+    def flow(ctx: Context) -> None:
+        def act(name: str) -> None:
+            keys[name].append(ctx.idempotency_key)
+            keys["run"].append(ctx.run_idempotency_key)
+            with ctx.dedup() as once:
+                if not once.done:
+                    effects.append(name)
+            if len(keys[name]) == 1:
+                raise OSError
+
+        for name in ("charge", "refund"):
+            ctx.step(name, act, name)
+            keys["run"].append(ctx.idempotency_key)
+
+    assert (finish(cluster, flow).state, effects) == ("SUCCEEDED", ["charge", "refund"])
+    assert [len(set(some)) for some in keys.values()] == [1, 1, 1]
+    assert len({some[0] for some in keys.values()}) == 3
