@@ -97,7 +97,7 @@ def ship(context: Context) -> None:
 
 @app.handler("orders.remind")
 def remind(context: Context) -> None:
-    context.sleep(0)
+    context.sleep(0, name="nap")
     context.with_retry(RetryPolicy(initial_backoff=3600)).step("parse", int, "x")
 
 

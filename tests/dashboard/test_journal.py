@@ -89,20 +89,21 @@ def test_a_dead_letter_shows_its_failed_step_after_a_replay(
     visitor.check_accessibility()
 
 
-def test_a_sleep_is_shown_with_its_end_and_offers_no_signal(visitor: Visitor, shop: Shop, name: str) -> None:
+def test_sleeps_and_tries_are_shown_and_offer_no_signal(visitor: Visitor, shop: Shop, name: str) -> None:
+    shop.wait_for_highest_level()
     job = shop.job(name, "orders.remind")
-    run = shop.run_of(job, "SNOOZED")
+    run = shop.run_of(job, "FAILED")
     for view in (f"jobs?q={name}", f"runs/{run}"):
         visitor.open(shop.url, view)
-        visitor.sees("Sleeping")
-    visitor.sees("0. Sleep", "Sleep before retrying parse", "Ends on", within=visitor.card("Steps"))
-    visitor.sees("Sleeps until", within=visitor.card("Details"))
+        visitor.sees("Retrying")
+    visitor.sees("0. Sleep nap", "Try 1", "Sleep before retrying parse", "Ends on", within=visitor.card("Steps"))
+    visitor.sees("Next try", within=visitor.card("Details"))
     expect(visitor.main).not_to_contain_text(re.compile(r"(Send|Awaits|the) signal|raftsched\.sleep|imes out"))
     visitor.open(shop.url, f"jobs/{job}")
     visitor.sees("Retry now")
     expect(visitor.main.get_by_role("button", name="Run now", include_hidden=True)).to_have_count(0)
     visitor.press("Retry now")
-    visitor.sees("4. Sleep before retrying parse", within=visitor.card("Steps"))
+    visitor.sees("Try 2", "4. Sleep before retrying parse", within=visitor.card("Steps"))
     visitor.leave()
     shop.call("POST", f"jobs/{job}:delete")
 

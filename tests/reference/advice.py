@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 
 from raftsched.client import Explanation
 from tests.reference import outages
-from tests.reference.jobs import SUSPENDED, Execution, Job, moment
+from tests.reference.jobs import PAUSE, SUSPENDED, Execution, Job, moment
 from tests.reference.specs import is_key_taken, is_tenant_full
 from tests.reference.world import Step, World
 
@@ -44,7 +44,10 @@ _OF_EXECUTION: dict[str, Callable[[Execution], bool]] = {
     "FAILED": lambda one: one.state == "DEAD_LETTER",
     "CANCELLED": lambda one: one.state == "CANCELLED",
     "START_DEADLINE": lambda one: one.state == "CANCELLED" and one.deadline_ms is not None,
-    "BACKOFF": lambda one: one.state == "WAITING" and one.failures > 0 and not one.is_released,
+    "BACKOFF": lambda one: (
+        (one.state == "WAITING" and one.failures > 0 and not one.is_released)
+        or (_sleeps(one) and one.family.wait.signal == PAUSE)
+    ),
     "SNOOZED": lambda one: (one.state == "WAITING" and one.is_released) or _sleeps(one),
     "OVERLAP": lambda one: one.is_deferred,
     "WORKERS_BUSY": lambda one: one.state == "WAITING",

@@ -46,7 +46,8 @@ class Backfill:
 # The signal that a sleep waits for. Nobody can send it.
 SLEEP = "raftsched.sleep"
 # That of the pause before a step's next try, which a retry ends.
-PAUSE = f"{SLEEP}/ship"
+PAUSED_STEP = "charge"
+PAUSE = f"{SLEEP}/{PAUSED_STEP}"
 
 
 class Wait(NamedTuple):
@@ -222,6 +223,16 @@ class Execution:
     must_suspend: bool = False
     # The last run that has sent a warning.
     warned_run: tuple[int, int] | None = None
+    # A step's try has failed, and no step has succeeded and no other wait has begun since.
+    has_failing_step: bool = False
+    # How often it was suspended for the pause after such a try.
+    pauses: int = 0
+
+    @property
+    def is_in_pause(self) -> bool:
+        """Whether it is FAILED, because it is suspended between two tries of a step."""
+        is_pausing = self.state == "SUSPENDED" and self.family.wait.signal == PAUSE
+        return is_pausing and self.has_failing_step and bool(self.family.calls_of(PAUSED_STEP))
 
     @property
     def run(self) -> tuple[int, int]:

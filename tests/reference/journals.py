@@ -21,12 +21,18 @@ class Journals(Deployments):
         entry = execution.family.journal["STEP", name, repeat] = Entry("PENDING", execution.run)
         return entry
 
-    def end_step(self, execution: Execution, entry: Entry, outcome: str, value: bytes) -> None:
-        entry.outcome = outcome
+    def end_step(self, execution: Execution, entry: Entry, outcome: str, value: bytes, *, is_retried: bool) -> None:
+        entry.outcome, entry.is_handled = outcome, is_retried
+        if is_retried or outcome == "DONE":
+            self._note_try(execution, has_failed=is_retried)
         if outcome == "DONE":
             entry.value = value
             if execution.strict is not None:
                 self._reset_attempts(execution)
+
+    def _note_try(self, execution: Execution, *, has_failed: bool) -> None:
+        if not execution.is_cancel_requested:
+            execution.has_failing_step = has_failed
 
     def patch(self, execution: Execution, name: str) -> None:
         execution.family.journal.setdefault(("PATCH", name, 0), Entry("DONE"))

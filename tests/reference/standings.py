@@ -25,7 +25,7 @@ def failures_count_until_a_success(world: World, _step: Step) -> Iterator[str]:
 def _allowed(world: World, job: Job) -> set[int | None]:
     """The order of one step's outcomes is open, so this tries them all."""
     changed = [one for one in job.executions if _has_new_outcome(world, one)]
-    world.outcomes |= {one: (one.state in ENDS, one.failures) for one in changed}
+    world.outcomes |= {one: (one.state in ENDS, one.failures, one.pauses) for one in changed}
     allowed = {(world.failing_ticks.get(job), frozenset(changed))}
     for _ in changed[:8]:
         allowed = {(new, left - {one}) for tick, left in allowed for one in left for new in _after(tick, one)}
@@ -39,7 +39,7 @@ def _retrying_ticks(job: Job) -> list[int]:
 
 
 def _has_new_outcome(world: World, one: Execution) -> bool:
-    return (one.state in ENDS, one.failures) != world.outcomes.get(one, (False, 0))
+    return (one.state in ENDS, one.failures, one.pauses) != world.outcomes.get(one, (False, 0, 0))
 
 
 def _after(tick_ms: int | None, one: Execution) -> set[int | None]:

@@ -11,13 +11,13 @@ from google.protobuf.message import Message
 from raftsched.client import JobSpec, Parent, Waiting
 from raftsched.client.messages.convert import job_message
 from raftsched.v1 import child_pb2, dedup_pb2
-from tests.reference.jobs import ENDS, PAUSE, SLEEP, SUSPENDED, Entry, Execution, Identity, Upload, Wait
+from tests.reference.jobs import ENDS, PAUSE, PAUSED_STEP, SLEEP, SUSPENDED, Entry, Execution, Identity, Upload, Wait
 from tests.reference.specs import Specs, describe
 from tests.reference.world import RuleBroken, Step, World, attempt, expect
 
 RULE = 12
 JOURNAL_RULE = 16
-_STEPS = ("charge", "charge", "mail")
+_STEPS = (PAUSED_STEP, PAUSED_STEP, "mail")
 _KEYS = ("", "", "more")
 _SIGNALS = ("paid", "paid", "sent")
 
@@ -89,6 +89,11 @@ def wait(world: World, step: Step, parent: Execution) -> None:
     timeout_ms = rng.choice((None, None, None, 0, 30_000, 100_000))
     if drawn.signals == ("sent",) and timeout_ms is not None and parent.strict is not None:
         drawn = drawn._replace(signal=PAUSE if timeout_ms == 100_000 else SLEEP)
+    _check_wait(world, step, parent, drawn, timeout_ms)
+
+
+def _check_wait(world: World, step: Step, parent: Execution, drawn: Wait, timeout_ms: int | None) -> None:
+    rng, family = step.rng, parent.family
     identity = family.resolved(drawn).identity
     timeout_ms = family.timeouts_ms.setdefault(identity, timeout_ms)
     timeout = None if timeout_ms is None else timedelta(milliseconds=timeout_ms)
@@ -149,10 +154,15 @@ def make_step(world: World, step: Step, execution: Execution) -> None:
         completion.result = b"%d" % lease["token"]
     else:
         completion.step.error.message, completion.step.result_lost = "declined", outcome == "RESULT_LOST"
-    world.model.end_step(execution, entry, outcome, completion.result)
+    if is_retried := outcome == "FAILED" and rng.random() < 0.4:
+        completion.step.is_retried = True
+        step.text += ", to be retried"
+    world.model.end_step(execution, entry, outcome, completion.result, is_retried=is_retried)
     duplicates = rng.sample([("Claim", claim), ("Complete", completion)], rng.randint(0, 2))
     for method, request in [("Complete", completion), *duplicates]:
         expect(attempt(world.call, "dedup", method, request), True, JOURNAL_RULE)
+    if (name, outcome) == (PAUSED_STEP, "FAILED") and rng.random() < 0.4:
+        _check_wait(world, step, execution, Wait(signal=PAUSE, repeat=repeat), 100_000)
 
 
 def amend(world: World, step: Step, execution: Execution) -> None:
@@ -301,6 +311,10 @@ def journals_are_shown(world: World, _step: Step) -> Iterator[str]:
         real, journal = world.seen.executions[one.id], one.family.journal
         if one.state == "RUNNING" and real.attempt != one.failures + 1:
             yield f"execution {one.id} is in attempt {real.attempt}, not {one.failures + 1}"
+        if one.state == "SUSPENDED" and real.waiting and (real.state == "FAILED") != one.is_in_pause:
+            yield f"execution {one.id} is {real.state} in the wait {one.family.wait}"
+        if one.is_in_pause:
+            world.reached.add("pause after a failed try")
         has_changed = real != world.before.executions.get(one.id)
         if (journal and one.is_open) or (has_changed and any(it.family.journal for it in one.job.executions)):
             page = world.call("children", "GetJournal", child_pb2.GetJournalRequest(execution_id=one.id))

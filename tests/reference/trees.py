@@ -5,7 +5,7 @@ Unlike the cluster, the model keeps no counts. It derives every wait from the st
 
 from dataclasses import replace
 
-from tests.reference.jobs import ENDS, SLEEP, Entry, Execution, Family, Job, Spawn, Upload, Wait, ms
+from tests.reference.jobs import ENDS, PAUSE, PAUSED_STEP, SLEEP, Entry, Execution, Family, Job, Spawn, Upload, Wait, ms
 from tests.reference.journals import Journals
 
 
@@ -41,6 +41,10 @@ class Trees(Journals):
         wait = family.resolved(wait)
         if wait.identity not in family.journal:
             self._reset_attempts(parent)
+            # A pause shows a failed try that its worker has not reported as one.
+            is_after_try = any(it.outcome == "FAILED" and not it.is_handled for it in family.calls_of(PAUSED_STEP)[-1:])
+            if wait.signal != PAUSE or is_after_try:
+                self._note_try(parent, has_failed=wait.signal == PAUSE)
         entry = family.journal.setdefault(wait.identity, Entry("PENDING"))
         if entry.outcome == "DONE" or entry.is_handled:
             return entry
@@ -104,6 +108,7 @@ class Trees(Journals):
                 self._end(one, "CANCELLED")
             else:
                 one.state = "RETURNED" if is_held else "SUSPENDED"
+                one.pauses += one.is_in_pause
         super().report(others, outcome)
 
     # --- calls of users ---

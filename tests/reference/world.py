@@ -94,9 +94,9 @@ class World:
         self.requests: list[Request] = []
         # The (command, reason, job state) of each advice from `why` that has already been run.
         self.advised: set[object] = set()
-        # For rule 20: the tick that counts against each job, and whether each execution had ended, with its failures.
+        # For rule 20: the tick that counts against each job, and each execution's end, failures and pauses.
         self.failing_ticks: dict[ModelJob, int | None] = {}
-        self.outcomes: dict[object, tuple[bool, int]] = {}
+        self.outcomes: dict[object, tuple[bool, int, int]] = {}
         self._index = 0
         self.before = self.seen = Seen({}, {}, [])
         for namespace in NAMESPACES if "calendars" in features else ():

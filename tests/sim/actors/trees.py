@@ -96,9 +96,13 @@ class TreeWorker(SimWorker):
             calls, has_fallback = script.randint(0, 2), script.random() < 0.7
             for repeat in range(calls):
                 step = JournalEntry(type=child_pb2.JOURNAL_ENTRY_TYPE_STEP, name=str(spawn), repeat=repeat)
-                outcomes.append(settled.get(identity_of(step)) or (yield from self._step(leased, step)))
+                is_retried = has_fallback and repeat + 1 < calls
+                outcomes.append(settled.get(identity_of(step)) or (yield from self._step(leased, step, is_retried)))
                 if outcomes[-1].outcome == child_pb2.JOURNAL_OUTCOME_DONE:
                     break
+                is_paused = is_retried and outcomes[-1].outcome == child_pb2.JOURNAL_OUTCOME_FAILED
+                if is_paused and leased.job_id % 2 and (yield from self._pause(leased, step)):
+                    return "suspends"
                 if not (has_fallback and outcomes[-1].outcome == child_pb2.JOURNAL_OUTCOME_FAILED):
                     return "fails"
             for page in self._pages(leased, spawn, depth + 1):
@@ -119,6 +123,7 @@ class TreeWorker(SimWorker):
             if kind == "all" and leased.job_id % 3 == 0:
                 # The job sleeps while its children run. Every later run must find that sleep over.
                 wait.signal, wait.repeat, wait.timeout.seconds = sleeps.SIGNAL, spawn, 1
+                wait.sleep.name = f"stage {spawn}"
             elif kind == "signal":
                 # The signal may never be sent.
                 wait.signal, wait.repeat, wait.timeout.seconds = SIGNAL, spawn, 10
@@ -151,7 +156,20 @@ class TreeWorker(SimWorker):
             self._ledger.count("reads of handled failures")
         return {identity_of(entry): entry for entry in response.entries if is_settled(entry)}
 
-    def _step(self, leased: LeasedExecution, entry: JournalEntry) -> Generator[Message, Any, JournalEntry]:
+    def _pause(self, leased: LeasedExecution, failed: JournalEntry) -> Generator[Message, Any, bool]:
+        """Returns whether the run must suspend before the step's next try."""
+        wait = child_pb2.CheckWaitRequest(execution_id=leased.execution, token=leased.token, strict=True)
+        wait.signal, wait.repeat, wait.timeout.seconds = f"{sleeps.SIGNAL}/{failed.name}", failed.repeat, 1
+        response = yield wait
+        if response.outcome != child_pb2.WAIT_OUTCOME_SUSPEND:
+            return False
+        self._ledger.count("pauses between tries")
+        self._watch.waits[leased.execution, leased.token] = wait
+        return True
+
+    def _step(
+        self, leased: LeasedExecution, entry: JournalEntry, is_retried: bool
+    ) -> Generator[Message, Any, JournalEntry]:
         """Gives the entry an outcome that no other run would give it, or none if the step cannot be recorded."""
         fields = {"key": f"{leased.job_id}@{leased.scheduled_for_ms}/step/{entry.name}", "token": leased.token}
         fields["step"] = child_pb2.StepCall(execution_id=leased.execution, repeat=entry.repeat)
@@ -169,6 +187,8 @@ class TreeWorker(SimWorker):
         elif response.claimed:
             entry.outcome = child_pb2.JOURNAL_OUTCOME_FAILED
             entry.error.message = completion.step.error.message = f"declined under {leased.token}"
+            # Other workers show a failed try only by its pause.
+            completion.step.is_retried = is_retried and leased.job_id % 3 != 0
             yield completion
         if entry.outcome == child_pb2.JOURNAL_OUTCOME_DONE:
             self._watch.journals.settle(leased.job_id, entry, response.index)

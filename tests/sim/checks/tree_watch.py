@@ -139,6 +139,6 @@ class TreeWatch:
             # The handler has returned.
             return OVER.issuperset(children.values())
         if wait.signal:
-            return wait.signal != sleeps.SIGNAL and row.job in self.signalled
+            return not sleeps.is_reserved(wait.signal) and row.job in self.signalled
         states = {state for child, state in children.items() if self._origins[child].spawn == wait.through_spawn}
         return states <= OVER or (wait.fail_fast and bool(states & OVER - {ExecutionState.SUCCEEDED}))

@@ -64,7 +64,7 @@ def act(actions: list[str]) -> None:
             case ["await", *names]:
                 context.wait_any(*names, timeout=60)
             case ["sleep"]:
-                context.sleep(60)
+                context.sleep(60, name="nap")
             case ["retry"]:
                 context.with_retry(RetryPolicy(initial_backoff=60)).step("parse", int, "x")
             case ["call", error]:

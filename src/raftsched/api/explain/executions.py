@@ -23,6 +23,7 @@ from raftsched.state.queries.executions import ExecutionRecord, attempts_of
 from raftsched.state.queries.handovers import retry_job_of
 from raftsched.state.queries.occurrences import has_missed_deadline
 from raftsched.store import keys, rows
+from raftsched.store.executions import journals
 from raftsched.store.executions.families import NEVER_MS
 from raftsched.v1 import job_pb2
 from raftsched.v1.explain_pb2 import Explanation
@@ -45,7 +46,7 @@ def explain_execution(ctx: ExplainContext, record: ExecutionRecord) -> list[Expl
             found = [_running(ctx, record, subject)]
         case ExecutionState.SNOOZED if settings.has_key and not row.token:
             found = explain_deferred(ctx, row, subject)
-        case ExecutionState.SNOOZED if record.waiting and row.changed_ms > ctx.now_ms:
+        case ExecutionState.FAILED | ExecutionState.SNOOZED if record.waiting and row.changed_ms > ctx.now_ms:
             found = [explain_wait(ctx, record, record.waiting, subject)]
         case ExecutionState.FAILED | ExecutionState.SNOOZED if row.changed_ms == NEVER_MS:
             found = explain_overlap(ctx, record, subject)
@@ -98,7 +99,16 @@ def _running(ctx: ExplainContext, record: ExecutionRecord, subject: str) -> Expl
         return make_explanation(
             "RUNNING", f"{summary}, and was asked to stop", "restart the worker if the handler does not stop"
         )
+    if row.flags & rows.FAILING_STEP:
+        summary += f"; {_failed_try(ctx, record)}"
+        return make_explanation("RUNNING", summary, "see its tries", f"execution journal {record.id}", error=row.error)
     return make_explanation("RUNNING", summary)
+
+
+def _failed_try(ctx: ExplainContext, record: ExecutionRecord) -> str:
+    journal = journals.of_execution(ctx.view, record.id)
+    assert journal is not None, "a try is in a journal"
+    return f'its step "{journal.failing_step}" has failed try {journal.failed_tries}: {error_line(record.row.error)}'
 
 
 def _awaiting_retry(
@@ -135,7 +145,9 @@ def _awaiting_retry(
         return _handed_over(ctx, record, subject, "BACKOFF", until_ms=row.changed_ms)
     return make_explanation(
         "BACKOFF",
-        f"{subject} failed attempt {row.failures} of {settings.max_attempts}: {error_line(row.error)}",
+        f"{subject} is due again; {_failed_try(ctx, record)}"
+        if record.waiting
+        else f"{subject} failed attempt {row.failures} of {settings.max_attempts}: {error_line(row.error)}",
         f"the next attempt is due {when}" + (retry and "; if the cause is fixed, retry it now"),
         retry or f"execution get {record.id}",
         until_ms=row.changed_ms,

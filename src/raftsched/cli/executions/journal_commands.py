@@ -183,7 +183,8 @@ def _entry_rows(entries: list[EntryNode], depth: int, now: datetime | None) -> I
 
 def _label(entry: JournalEntry) -> str:
     if sleeps.is_sleep(entry.signals):
-        return f"sleep before retrying {step}" if (step := sleeps.paused_step(entry.signals)) else "sleep"
+        step = sleeps.paused_step(entry.signals)
+        return f"sleep before retrying {step}" if step else f"sleep {entry.name}".rstrip()
     if entry.type is JournalEntryType.WAIT:
         return f"wait for {listed([*map(_json, entry.signals)] or ['children'], 'or')}"
     return f"{entry.type.lower()} {entry.name}"

@@ -33,7 +33,7 @@ class JobState(StrEnum):
 class ExecutionState(StrEnum):
     """The state of an execution.
 
-    * FAILED: The last attempt failed and the next one waits for its backoff.
+    * FAILED: The last attempt, or a step's last try, failed and the next one waits for its backoff.
     * SNOOZED: The handler has snoozed the execution until retry_time, without using an attempt. With attempt 0, its job
       key or overlap policy defers it instead: until retry_time, or if that is unset, until the work ahead ends.
     """
@@ -69,8 +69,7 @@ class AttemptOutcome(StrEnum):
 
 
 class ExecutionCause(StrEnum):
-    """The event that started an execution.
-    """
+    """The event that started an execution."""
 
     __module__ = "raftsched.client.types.values"
 
@@ -130,8 +129,7 @@ class UpstreamState(StrEnum):
 
 
 class LimitScope(StrEnum):
-    """What a limit applies to.
-    """
+    """What a limit applies to."""
 
     __module__ = "raftsched.client.types.values"
 

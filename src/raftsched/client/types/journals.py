@@ -19,7 +19,7 @@ class JournalEntry:
     # From 0, in the order in which the calls first reached the cluster.
     position: int
     type: JournalEntryType
-    # The name of a step or a patch, or the key of the spawn that was made or cancelled.
+    # The name of a step, a sleep or a patch, or the key of the spawn that was made or cancelled.
     name: str
     # The number of earlier entries for the same step, or for the same wait.
     repeat: int
@@ -77,5 +77,10 @@ class ReplayPreview:
 def journal_entry_value(entry: child_pb2.JournalEntry) -> JournalEntry:
     value = value_or_bytes(entry.value, entry.encoding)
     return from_message(
-        JournalEntry, entry, value=value, error=entry.error.message, error_class=entry.error.error_class
+        JournalEntry,
+        entry,
+        name=entry.name or entry.sleep.name,
+        value=value,
+        error=entry.error.message,
+        error_class=entry.error.error_class,
     )

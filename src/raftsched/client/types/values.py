@@ -422,7 +422,7 @@ class Execution:
     parent: Parent | None = field(default=None, compare=False)
     # None if the execution has spawned nothing.
     children: ChildCounts | None = field(default=None, compare=False)
-    # Set while the execution is SNOOZED in a wait. `retry_time` is then the wait's timeout, or None.
+    # Set in a wait: SNOOZED, or FAILED before a step's next try. `retry_time` is then the wait's timeout, or None.
     waiting: Waiting | None = field(default=None, compare=False)
     # None if the execution has no journal.
     journal: JournalSummary | None = field(default=None, compare=False)

@@ -23,7 +23,7 @@ import { dataCard, dataOf } from "../ui/data.js";
 import { card, columns, facts, heading, link } from "../ui/layout.js";
 import { loaded, loadedPage } from "../ui/loaded.js";
 import { executionLink, graphLink, jobLink, queueLink } from "../ui/names.js";
-import { badge, executionStatus, hasEnded, isSleep } from "../ui/status.js";
+import { badge, executionStatus, hasEnded, isPause, isSleep } from "../ui/status.js";
 import { at } from "../ui/times.js";
 
 /** @param {string} execution_id */
@@ -153,5 +153,6 @@ function actions(run, job) {
  */
 function nextLabel({ waiting }) {
   if (!waiting) return "Next attempt";
+  if (isPause(waiting.signal)) return "Next try";
   return isSleep(waiting.signal) ? "Sleeps until" : "Wait times out";
 }

@@ -81,20 +81,36 @@ function entryRows(run, entries, depth) {
   const urgency = ({ children }) => (children?.unfinished ? 2 : children?.failed ? 1 : 0);
   const open = spawns.toSorted((one, other) => urgency(one) - urgency(other)).slice(-SPAWNS_OPEN);
   return entries.flatMap((entry) => {
-    const row = entryRow(run, entry, depth);
+    const row = entryRow(run, entry, depth, isRetried(entry, entries));
     if (spawns.includes(entry)) row.branch = branch(row, `Children of row ${entry.position}`, open.includes(entry));
     return [row, ...(row.branch?.isOpen ? childRows(run, entry, row) : [])];
   });
 }
 
-/** @param {Api.Execution} run @param {Api.JournalEntry} entry @param {number} depth @returns {Row} */
-function entryRow(run, entry, depth) {
+/**
+ * Whether the entry is a step's try after which these entries have a pause or another try.
+ * @param {Api.JournalEntry} entry @param {Api.JournalEntry[]} entries
+ */
+const isRetried = ({ type, name, repeat }, entries) =>
+  type === "STEP" &&
+  entries.some((other) =>
+    other.type === "STEP"
+      ? other.name === name && other.repeat > repeat
+      : other.signals[0] === `raftsched.sleep/${name}` && other.repeat === repeat,
+  );
+
+/**
+ * @param {Api.Execution} run @param {Api.JournalEntry} entry @param {number} depth @param {boolean} retried
+ * @returns {Row}
+ */
+function entryRow(run, entry, depth, retried) {
   const { position, type, children, error } = entry;
   const status = entryStatus(run, entry);
   const { tone } = appearance(status);
   const sleeps = isSleep(entry.signals[0]);
   const kind = sleeps ? "Sleep" : type === "SPAWN" ? "Children" : words(type ?? "");
   const notes = [
+    type === "STEP" && (retried || entry.repeat > 0) && `Try ${entry.repeat + 1}`,
     children && !entry.signals.length && type !== "CANCEL" && (children.total ? countsText(children) : "No children"),
     entry.fail_fast && "Ends at the first failure",
     entry.signal && entry.signals.length > 1 && `Got ${visible(quoted(entry.signal))}`,
@@ -107,7 +123,7 @@ function entryRow(run, entry, depth) {
     title: [
       h("span", {}, h("span.muted", {}, `${position}. ${kind} `), h("strong", {}, visible(entryName(entry)))),
       status && badge(status),
-      !sleeps && ["FAILED", "TIMED_OUT"].includes(entry.outcome ?? "") && handledBadge(entry),
+      !sleeps && !retried && ["FAILED", "TIMED_OUT"].includes(entry.outcome ?? "") && handledBadge(entry),
     ],
     detail: [
       notes.length > 0 &&
@@ -125,11 +141,11 @@ function entryRow(run, entry, depth) {
 }
 
 /** @param {Api.JournalEntry} entry */
-function entryName({ type, name, signals }) {
+function entryName({ type, name, signals, sleep }) {
   if (type !== "WAIT") return name;
   if (!isSleep(signals[0])) return `for ${listed(signals.map(quoted), "or") || "children"}`;
   const step = signals[0].split("/").slice(1).join("/");
-  return step && `before retrying ${step}`;
+  return step ? `before retrying ${step}` : (sleep?.name ?? "");
 }
 
 /** @param {string} name */

@@ -97,13 +97,13 @@ export const isSleep = (signal) => signal?.split("/")[0] === "raftsched.sleep";
 export const isPause = (signal) => !!signal?.startsWith("raftsched.sleep/");
 
 /**
- * Returns the status to display for an execution. In the API, FAILED means that another attempt will follow.
+ * Returns the status to display for an execution. In the API, FAILED means that another attempt or try will follow.
  * @param {{status: string | null, attempt: number, waiting?: Api.Waiting | null}} execution
  */
 export function executionStatus({ status, attempt, waiting }) {
+  if (status === "FAILED") return "RETRYING";
   if (isSleep(waiting?.signal)) return "AWAITS_SLEEP";
   if (waiting) return waiting.signal ? "AWAITS_SIGNAL" : "AWAITS_CHILDREN";
-  if (status === "FAILED") return "RETRYING";
   return status === "SUCCEEDED" && attempt > 1 ? "RETRIED" : status;
 }
 
@@ -112,7 +112,9 @@ export function executionStatus({ status, attempt, waiting }) {
  * @param {Api.Run} run
  */
 export const runStatus = ({ outcome, attempt, waits_for }) =>
-  waits_for ? `AWAITS_${waits_for.toUpperCase()}` : executionStatus({ status: outcome, attempt });
+  waits_for && outcome !== "FAILED"
+    ? `AWAITS_${waits_for.toUpperCase()}`
+    : executionStatus({ status: outcome, attempt });
 
 /**
  * Returns the status to display for a workflow. In the API, COMPLETED only means that no further run will begin.

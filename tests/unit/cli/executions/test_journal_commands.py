@@ -52,7 +52,7 @@ def test_a_sleep_is_shown_with_its_end_and_takes_no_signal(cluster: LocalCluster
     assert "signal" not in why("BACKOFF", "sleeps until", '"parse" again', "ValueError: invalid literal")
     text = cli.text("job", "journal", "flow")
     first, _, pause = text.splitlines()[-3:]
-    assert (first.split()[:3], "signal" in text) == (["0", "sleep", "DONE"], False)
+    assert (first.split()[:4], "signal" in text) == (["0", "sleep", "nap", "DONE"], False)
     assert all(words in pause for words in ("2 sleep before retrying parse", "PENDING", "ends at"))
     for name in ("raftsched.sleep", "raftsched.sleep/parse"):
         with pytest.raises(InvalidField, match="reserved"):
