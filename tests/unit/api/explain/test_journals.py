@@ -85,4 +85,4 @@ def test_a_step_that_an_earlier_worker_must_leave_is_explained() -> None:
     with LocalCluster(app) as cluster:
         earlier.send()
         cluster.run_until_idle()
-        assert "upgrade the workers" in cli.text("why", "1")
+        assert "Upgrade the workers" in cli.text("why", "1")
