@@ -351,7 +351,8 @@ def test_a_concurrent_failure_is_final_after_its_compensation(flow: Flow) -> Non
         try:
             await asyncio.gather(*steps)
         except ConnectionError:
-            await ctx.astep("undo", undone.set)
+            undone.set()
+            await ctx.astep("undo", int)
             raise
 
     flow.down = {"car"}
@@ -380,4 +381,5 @@ def test_a_failure_in_gather_lets_the_other_steps_finish_and_begins_no_more(flow
             ended.set()
 
     flow.down = {"card"}
-    assert (flow.start(parent).state, sorted(flow.effects)) == ("SUCCEEDED", ["card", "next", "slow"])
+    assert (flow.start(parent).state, flow.effects) == ("DEAD_LETTER", ["slow"])
+    assert (flow.replay().state, sorted(flow.effects)) == ("SUCCEEDED", ["card", "next", "slow"])

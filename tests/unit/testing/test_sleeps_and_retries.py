@@ -151,7 +151,7 @@ def test_a_job_that_starts_at_most_once_pauses_in_place(cluster: LocalCluster) -
     service = Service(cluster, OSError(), Snooze(5), OSError())
     cluster.drain()
     ended = finish(cluster, lambda ctx: ctx.with_retry(THRICE).step("call", service.call), at_most_once=True)
-    assert (ended.state, len(service.calls_s), ended.journal.entries) == ("SUCCEEDED", 4, 1)
+    assert (ended.state, len(service.calls_s), ended.journal.entries) == ("SUCCEEDED", 4, 3)
 
 
 def test_a_step_that_begins_during_the_check_of_a_pause_is_suspended_too(
@@ -198,8 +198,8 @@ def test_a_test_gets_a_final_error_itself(app: Worker, cluster: LocalCluster) ->
             ctx.step("clean up", int)
 
     cluster.add_worker(app)
-    cluster.client.create("flow")
-    with pytest.raises(ConnectionError, match="with_retry"):
+    cluster.client.create("flow", retry=RetryPolicy(non_retryable_errors=("ConnectionError",)))
+    with pytest.raises(ConnectionError, match="is final"):
         cluster.run_until_idle()
     (letter,) = cluster.client.dead_letters()
     assert (letter.execution.attempt, letter.execution.error_class) == (1, "ConnectionError")
