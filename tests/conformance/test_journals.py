@@ -216,14 +216,13 @@ async def test_a_failure_is_final_only_if_the_handler_has_handled_it(world: Worl
             await flow.replay()
             assert (await flow.notes(), flow.asked.count("card")) == (["declined", "invoice", "oops"], 1), script
 
-        # A concurrent branch begins another step after this one has failed, and so seems to handle the failure.
-        branches = block("parallel", step("oops"), block("try", step("a"), step("b")))
-        flow = await world.start(branches, **held("oops", "a"))
+        # A concurrent step begins another try after this one has failed, and so seems to handle the failure.
+        flow = await world.start(together("oops", "a"), **held("oops", "a"))
         await flow.has_asked("oops", "a")
         await flow.end_try("oops", "broken")
-        await flow.end_try("a", "a")
+        await flow.end_try("a", "down")
         await flow.replay()
-        assert (await flow.notes(), flow.asked[2:]) == (["oops", "a", "b"], ["b", "oops"])
+        assert (await flow.notes(), flow.asked[2:]) == (["oops", "a"], ["a", "oops"])
 
 
 @pytest.mark.suite("sdks")
@@ -273,15 +272,16 @@ async def test_a_second_wait_for_a_signal_is_refused(world: World, interpreter: 
         assert ("its own name" in (await flow.dead_letter()).error, flow.asked) == (True, [])
 
 
-@rule("J6", "J10")
-async def test_a_flow_never_succeeds_with_a_step_and_its_compensation(world: World, interpreter: list[str]) -> None:
+@rule("J10", "J15")
+async def test_a_replay_calls_no_step_after_its_compensation(world: World, interpreter: list[str]) -> None:
     trip = block("undo", together("car", "hotel"), otherwise=[together("refund", "mail")])
     async with world.worker(interpreter):
         flow = await world.start(trip, step("confirm"), **held("car", "hotel", "refund", "mail"))
         await flow.answer_together(car="declined", hotel="")
         await flow.answer_together(refund="", mail="")
         await flow.replay()
-        assert (await flow.dead_letter()).error_class == "raftsched.JournalMismatch"
+        assert "declined" in (await flow.dead_letter()).error
+        assert sorted(flow.asked) == ["car", "hotel", "mail", "refund"]
 
 
 @rule("J6")
@@ -372,7 +372,7 @@ async def test_each_step_deduplicates_under_its_own_key(world: World, interprete
 @rule("J17")
 async def test_a_job_is_sent_once_or_the_flow_is_refused(world: World, interpreter: list[str]) -> None:
     async def count(handler: str) -> int:
-        return len([job async for job in world.client.list(handler=handler, linearizable=True)])
+        return [job.handler async for job in world.client.list(linearizable=True)].count(handler)
 
     async def refusal(flow: Flow, handler: str) -> None:
         letter = await flow.dead_letter()

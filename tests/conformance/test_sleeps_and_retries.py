@@ -113,10 +113,11 @@ async def test_each_step_has_all_the_tries_of_its_jobs_policy(world: World, inte
 
 @rule("J14", "J15")
 async def test_the_jobs_attempts_add_no_tries_and_a_replay_adds_one(world: World, interpreter: list[str]) -> None:
-    raises_another = block("try", step("card"), any=True, otherwise=[ask("oops")])
+    raises_another = block("try", step("card"), otherwise=[ask("oops")])
     async with world.worker(interpreter):
         for action, attempts in ((retried("card", 2), 20), (step("card"), 2), (raises_another, 2)):
-            flow = await world.start(action, retry=RetryPolicy(attempts), card=["down"] * 3, oops=["down"] * 2)
+            policy = RetryPolicy(max_attempts=attempts, initial_backoff=0)
+            flow = await world.start(action, retry=policy, card=["declined"] * 3, oops=["down"] * 2)
             await flow.dead_letter()
             assert flow.asked.count("card") == 2, action
             await flow.replay()
@@ -203,10 +204,10 @@ async def test_the_handlers_end_ends_a_pause_in_place(world: World, interpreter:
 async def test_a_compensation_has_its_tries_and_the_error_is_then_final(world: World, interpreter: list[str]) -> None:
     async with world.worker(interpreter):
         for refund in (step("refund"), block("try", step("refund"), any=True)):
-            undone = block("undo", retried("card", 1), otherwise=[refund, ask("undone")])
+            undone = block("undo", retried("card", 1), otherwise=[refund])
             flow = await world.start(undone, card=["declined"], refund=["down"])
             letter = await flow.dead_letter()
-            assert ("declined" in letter.error, flow.asked) == (True, ["card", "refund", "refund", "undone"])
+            assert ("declined" in letter.error, flow.asked) == (True, ["card", "refund", "refund"])
             card, *_ = [entry async for entry in world.client.journal(letter.id)]
             assert letter.error_class == card.error_class
 
