@@ -11,6 +11,8 @@ import { KeyBusy } from "./failures.js";
 import type { Children, Items } from "./flow/children.js";
 import type { Flow, WaitOptions } from "./flow/flow.js";
 import type { Cluster } from "./flow/run.js";
+import { withSendChecks } from "./flow/sends.js";
+import type { SleepOptions } from "./flow/sleeps.js";
 import type { StepOptions } from "./flow/steps.js";
 import {
   type JobKind,
@@ -55,8 +57,8 @@ export class Execution {
   readonly jobId: bigint;
   /** The occurrence's time on its schedule, without jitter, backoff or delay. */
   readonly scheduledFor: Date;
-  /** A key that is the same for every attempt of the occurrence, and in the SDKs of all languages. */
-  readonly idempotencyKey: string;
+  /** A key that is the same for every attempt of the occurrence, also inside steps, and in the SDKs of all languages. */
+  readonly runIdempotencyKey: string;
   /** Counts from 1. A failure increments it, but a lost lease does not. */
   readonly attempt: number;
   /**
@@ -64,7 +66,7 @@ export class Execution {
    * the writes of a stale attempt.
    */
   readonly token: bigint;
-  /** The job's handler, namespace, queue, tenant, content type, run timeout, maximum attempts and grace time. */
+  /** The job's handler, namespace, queue, tenant, content type, run timeout, retry policy and grace time. */
   readonly job: JobKind;
   /**
    * The jobs that this execution depends on. `executionId` is 0 for an upstream that has not run. `error` and
@@ -74,12 +76,14 @@ export class Execution {
   readonly #lastProgress: Batch["header"]["progress"];
   readonly #backend: Backend;
   readonly #attempt: AttemptState;
+  /** Counts the functions of `dedup` that are in progress. Later runs do not repeat their sends. */
+  #dedups = 0;
 
   constructor(batch: Batch, index: number, backend: Backend, attempt: AttemptState) {
     this.id = batch.executionId(index);
     this.jobId = batch.jobId(index);
     this.scheduledFor = new Date(batch.scheduledForMs[index] as number);
-    this.idempotencyKey = `${this.jobId}@${batch.scheduledForMs[index]}`;
+    this.runIdempotencyKey = `${this.jobId}@${batch.scheduledForMs[index]}`;
     this.attempt = batch.attempts[index] ?? 1;
     this.token = batch.header.token;
     this.job = batch.job(index);
@@ -88,6 +92,14 @@ export class Execution {
     this.#lastProgress = batch.header.progress;
     this.#backend = backend;
     this.#attempt = attempt;
+  }
+
+  /**
+   * The key to give to another service, so that it can ignore a repeated request. Inside a step's function, it is that
+   * step's own key, which is the same for all its tries, runs and replays. Elsewhere it is `runIdempotencyKey`.
+   */
+  get idempotencyKey(): string {
+    return this.#attempt.flow?.stepKey || this.runIdempotencyKey;
   }
 
   /** Aborts when the handler should stop. Its reason is an ExecutionStopped. */
@@ -103,13 +115,18 @@ export class Execution {
     return this.#attempt.draining;
   }
 
-  /** A client with the worker's addresses and token, whose saves of schedules name this run. The worker closes it. */
+  /**
+   * A client with the worker's addresses and token, whose saves of schedules name this run. The worker closes it.
+   * A handler that waits or sleeps must create jobs inside a step or with a `requestId`, or it fails permanently.
+   */
   get client(): Client {
-    return withAuthor(this.#backend.client, this.id);
+    return withSendChecks(withAuthor(this.#backend.client, this.id), (handler) =>
+      this.#dedups || this.#attempt.hasEnded ? undefined : this.#flow.admitSend(handler),
+    );
   }
 
   toJSON(): Record<string, unknown> {
-    return withoutBigints(this);
+    return { ...withoutBigints(this), idempotencyKey: this.idempotencyKey };
   }
 
   /**
@@ -179,7 +196,8 @@ export class Execution {
     const claim = await this.#backend.claim(request, this.signal);
     if (claim.completed) return decodeResult(decode, claim.result);
     if (!claim.claimed) throw new KeyBusy(owned.key);
-    const value = await work();
+    this.#dedups++;
+    const value = await (async () => work())().finally(() => this.#dedups--);
     let result: Uint8Array | undefined;
     try {
       result = encodeResult(value, decode).data;
@@ -192,9 +210,9 @@ export class Execution {
   }
 
   /**
-   * Starts one child job for each payload: all of them, or none if the iterable throws. Only one page of jobs is held
-   * in memory. The first spawn for a key wins: later runs of the handler get the same children, and do not read the
-   * iterable.
+   * Starts one child job for each payload: all of them, or none if the iterable throws. After that error, any other
+   * call fails the attempt with it. Only one page of jobs is held in memory. The first spawn for a key wins: later runs
+   * of the handler get the same children, and do not read the iterable.
    */
   async spawn<P, R>(
     task: Task<P, R>,
@@ -245,13 +263,13 @@ export class Execution {
    * Sleeps for up to a year, without using a slot or an attempt. Like `wait`, it throws Suspended, and the handler
    * starts again from its first line when the time has passed. The time counts from the first run that came here.
    */
-  sleep(durationMs: number): Promise<void> {
-    return this.#flow.sleep({ durationMs });
+  sleep(durationMs: number, options?: SleepOptions): Promise<void> {
+    return this.#flow.sleep({ durationMs }, options);
   }
 
   /** Like `sleep`, until a time by this worker's clock. For a time that has passed, it resolves without suspending. */
-  sleepUntil(time: Date): Promise<void> {
-    return this.#flow.sleep({ time });
+  sleepUntil(time: Date, options?: SleepOptions): Promise<void> {
+    return this.#flow.sleep({ time }, options);
   }
 
   /**
@@ -263,9 +281,9 @@ export class Execution {
    * The handler gets an error as StepFailed, unless the option `errors` lists its class.
    * Each step of a handler needs its own name. Spawns, waits and steps are refused inside a step.
    *
-   * With `retry`, or `maxAttempts` and `backoffMs`, the step is retried by its own policy, and the handler gets only
-   * the last try's error. If the handler ends with that error, the job is not retried. Between tries, the step throws
-   * Suspended like `sleep`. Beside other steps, or with `atMostOnce`, it keeps its slot instead.
+   * The step is retried by its job's policy, or by its own `retry`, or `maxAttempts` and `backoffMs`. The handler gets
+   * only the last try's error, or a permanent or non-retryable one, and the job's attempts add no tries. Between tries,
+   * the step throws Suspended like `sleep`. Beside other steps, or with `atMostOnce`, it keeps its slot instead.
    *
    * @example await execution.step("charge", charge, { maxAttempts: 10, backoffMs: 5_000 });
    */
@@ -306,6 +324,10 @@ export interface AttemptState {
   readonly signal: AbortSignal;
   readonly draining: AbortSignal;
   readonly progress?: ProgressReport;
+  /** Whether the handler's outcome is decided. Error hooks run after that. */
+  readonly hasEnded?: boolean;
+  /** Unset until `openFlow` is called. */
+  readonly flow?: Flow;
   /** Returns the same Flow at every call. */
   openFlow(): Flow;
   report(progress: ProgressReport): void;

@@ -5,6 +5,7 @@ import { mask } from "./masking.js";
 
 const LONGEST_DELAY_MS = 30 * 24 * 3_600_000;
 const MAX_CAUSES = 4;
+const MAX_BASES = 15;
 
 /** Throw this for an error that should not be retried: the execution becomes a dead letter immediately. */
 export class PermanentError extends Error {}
@@ -92,6 +93,8 @@ export class FinalFailure {
   constructor(
     readonly thrown: unknown,
     readonly note: string,
+    /** Whether a step has used up its tries, so that the cluster counts the failure like that of a last attempt. */
+    readonly isExhausted = false,
   ) {}
 }
 
@@ -138,10 +141,16 @@ export function failureOf(thrown: unknown) {
     const report = reportOf(thrown.thrown);
     // Lists of dead letters show only the first line.
     const error = report.error.replace(/^.{0,3000}/, (line) => `${line} (${mask(thrown.note)})`).slice(0, 4096);
-    return { ...report, error, permanent: true, retryAfterMs: 0 };
+    const errorBases = thrown.isExhausted ? withLastAttempt(report.errorBases) : report.errorBases;
+    return { ...report, error, errorBases, permanent: true, retryAfterMs: 0 };
   } catch (error) {
     return reportOf(new Error(`the thrown value cannot be reported: ${isError(error) ? error.message : "unknown"}`));
   }
+}
+
+/** Marks a permanent failure whose error would be retried if attempts were left (rule W62). */
+export function withLastAttempt(errorBases: string[]): string[] {
+  return [...errorBases.slice(0, MAX_BASES - 1), "raftsched.LastAttempt"];
 }
 
 function reportOf(thrown: unknown) {
@@ -153,7 +162,7 @@ function reportOf(thrown: unknown) {
   return {
     error: mask(thrown instanceof Snooze ? thrown.message : textOf(thrown)).slice(0, 4096),
     errorClass,
-    errorBases: bases.slice(0, 15),
+    errorBases: bases.slice(0, MAX_BASES),
     permanent: thrown instanceof PermanentError,
     snooze: thrown instanceof Snooze,
     retryAfterMs: delayMs && Math.min(Math.max(delayMs, 1), LONGEST_DELAY_MS),

@@ -18,6 +18,7 @@ export {
 } from "./failures.js";
 export { ChildFailed, type Children } from "./flow/children.js";
 export type { WaitOptions } from "./flow/flow.js";
+export type { SleepOptions } from "./flow/sleeps.js";
 export { StepFailed } from "./flow/step-errors.js";
 export type { StepOptions } from "./flow/steps.js";
 export { type Child, type JournalEntry, JournalEntryType, JournalOutcome } from "./gen/raftsched/v1/child_pb.js";

@@ -1,6 +1,6 @@
 /** Encodes and decodes payloads and results. Bytes are unchanged, a string is text, and any other value is JSON. */
 
-import { isUint8Array } from "node:util/types";
+import { isBoxedPrimitive, isDate, isNativeError, isUint8Array } from "node:util/types";
 import { PermanentError, ResultTooLarge } from "./failures.js";
 import { ResultEncoding as Encoding } from "./gen/raftsched/v1/execution_pb.js";
 
@@ -57,10 +57,38 @@ export function encode(value: unknown, reader?: Decoder<unknown>): Encoded {
 
 /** Writes JSON, with a Uint8Array as base64. A Buffer keeps the form of its own `toJSON`, which `Buffer.from` reads. */
 function stringify(value: unknown): string {
-  // A replacer is slow, so it is used only if the text has what a Uint8Array becomes without one.
   const plain = JSON.stringify(value);
+  const changed = changedPart(value);
+  if (changed)
+    throw new TypeError(`value${changed}, which JSON cannot hold; convert it to plain objects, arrays or strings`);
+  // A replacer is slow, so it is used only if the text has what a Uint8Array becomes without one.
   if (!/\{("0":|\})/.test(plain)) return plain;
   return JSON.stringify(value, (_, part) => (isUint8Array(part) ? Buffer.from(part).toString("base64") : part));
+}
+
+/** Names a part whose content JSON would lose, as in ".rows[2] is NaN". The value must have no cycle. */
+function changedPart(value: unknown): string | undefined {
+  if (typeof value === "number") return Number.isFinite(value) ? undefined : ` is ${value}`;
+  if (typeof value !== "object" || !value || isUint8Array(value) || isBoxedPrimitive(value)) return undefined;
+  if (isDate(value) && Number.isNaN(value.getTime())) return " is an invalid Date";
+  if (typeof (value as { toJSON?: unknown }).toJSON === "function") return undefined;
+  if (Array.isArray(value)) {
+    for (let index = 0; index < value.length; index++) {
+      const changed = changedPart(value[index]);
+      if (changed) return `[${index}]${changed}`;
+    }
+    return undefined;
+  }
+  const names = Object.keys(value);
+  if (!names.length || Symbol.iterator in value || isNativeError(value)) {
+    const type = Object.prototype.toString.call(value).slice(8, -1);
+    if (type !== "Object") return ` is of the type ${type}`;
+  }
+  for (const name of names) {
+    const changed = changedPart((value as Record<string, unknown>)[name]);
+    if (changed) return `.${name}${changed}`;
+  }
+  return undefined;
 }
 
 /** Encodes a handler's result. Throws a PermanentError if the result is not JSON or is too large. */

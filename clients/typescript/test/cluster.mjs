@@ -161,7 +161,9 @@ test("a later run gets every outcome from one read of the journal", async (t) =>
     id = execution.id;
     if (execution.attempt === 2) calls = t.mock.method(execution.client, "call").mock;
     const notes = [await execution.patched("v2")];
-    notes.push(await execution.step("card", () => Promise.reject(new RangeError("no"))).catch(String));
+    notes.push(
+      await execution.step("card", () => Promise.reject(new RangeError("no")), { maxAttempts: 1 }).catch(String),
+    );
     await execution.step("card", () => client.signal(execution.jobId, "b", 7));
     notes.push(await execution.waitAny(["a", "b"], json()));
     notes.push(await execution.waitForSignal("a", json(), { timeoutMs: 0 }).catch(({ name }) => name));
@@ -190,6 +192,26 @@ test("an ignored child and a return without any call fail a handler", async () =
   assert.match((await runFlow(leave)).outcome, /JournalMismatch.*the spawn "none"/);
 });
 
+test("an error of a spawn's iterable fails the attempt, if the handler goes on after it", async () => {
+  const { outcome, log } = await runFlow(async (execution) => {
+    function* jobs() {
+      if (execution.attempt === 1) throw new RetryAfter(1, "no list");
+      yield { ...here, handler: "part", payload: 1 };
+    }
+    const parts = await execution.spawnJobs(jobs(), json()).catch(() => execution.step("instead", assert.fail));
+    await execution.wait();
+    return parts.size;
+  });
+  assert.deepEqual([outcome, /attempt 1 .* no list/.test(log)], [1, true]);
+});
+
+test("a send in the finally block of a wait is made once", async () => {
+  let sent = 0;
+  const send = (execution) => execution.client.create("nobody", { ...here, queue: "nobody" }).then(() => ++sent);
+  const { outcome } = await runFlow((execution) => execution.sleep(50).finally(() => send(execution)));
+  assert.deepEqual([outcome, sent], [undefined, 1]);
+});
+
 test("every run blames the dead letter, and not the sibling that the handler has cancelled", async () => {
   const blamed = [];
   await runFlow(async (execution) => {
@@ -207,14 +229,15 @@ test("every run blames the dead letter, and not the sibling that the handler has
   assert.deepEqual(blamed, [1, 1, 1, 1]);
 });
 
-test("a failed concurrent step is retried, although another has begun since", async () => {
-  const effects = [];
-  const { outcome } = await runFlow((execution) => {
-    const card = execution.step("card", () => effects.push("card") > 1 || Promise.reject(new RetryAfter(1)));
-    const other = execution.step("other", () => card.catch(String));
-    return other.then(() => execution.step("next", () => effects.push("next"))).then(() => card);
-  });
-  assert.deepEqual([outcome, effects], [true, ["card", "next", "card"]]);
+test("a concurrent step is retried by its job's policy, with the same key, while others go on", async () => {
+  const keys = [];
+  const { outcome } = await runFlow((execution) =>
+    Promise.all([
+      execution.step("card", () => keys.push(execution.idempotencyKey) > 1 || Promise.reject(new RetryAfter(20))),
+      execution.step("other", () => {}).then(() => execution.step("next", () => execution.idempotencyKey)),
+    ]),
+  );
+  assert.deepEqual([outcome[0], keys.length, new Set(keys).size, keys.includes(outcome[1])], [true, 2, 1, false]);
 });
 
 test("sleeps and the pauses of a step suspend the flow, and use no attempt", async () => {
@@ -257,8 +280,8 @@ test("a step that begins while another goes to sleep gets the suspension, and ru
 
 test("the job's policy repeats neither a last try nor a final error", async () => {
   for (const [policy, expected, message] of [
-    [{ maxAttempts: 2, backoffMs: 0 }, [1, 2], /RangeError: down .*"card" allows no further try/],
-    [{}, [1, 1], /RangeError: down .*"card" is final.*option retry/],
+    [{ maxAttempts: 2, backoffMs: 0 }, [1, 2], /RangeError: down .*"card" is final/],
+    [{}, [2, 2], /RangeError: down .*"card" is final/],
   ]) {
     let [runs, tries] = [0, 0];
     const charge = () => ++tries && Promise.reject(new RangeError("down"));

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { setImmediate as nextTurn } from "node:timers/promises";
+import { setTimeout as delay, setImmediate as nextTurn } from "node:timers/promises";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import {
   JournalMismatch,
@@ -12,6 +12,7 @@ import {
   RetryAfter,
   StepFailed,
   JournalEntryType as Type,
+  task,
 } from "raftsched";
 import { failureOf } from "../dist/cjs/failures.js";
 import { identityOf, Journal } from "../dist/cjs/flow/journal.js";
@@ -178,7 +179,7 @@ test("a run that leaves its journal fails, unless it says so", async () => {
 });
 
 test("a result that cannot be stored or decoded is not mistaken for the step's failure", async () => {
-  for (const [value, decode] of [[1n], ["x".repeat(1 << 20)], [1, json(assert.fail)]]) {
+  for (const [value, decode] of [[1n], [new Map()], ["x".repeat(1 << 20)], [1, json(assert.fail)]]) {
     const { run } = execution();
     let effects = 0;
     const code = (x) => x.step("a", () => ++effects && value, decode).catch(() => "fallback");
@@ -193,7 +194,70 @@ test("a race has the same winner in a later run", async () => {
   assert.deepEqual([await run(race), await run(race)], ["fast", "fast"]);
 });
 
-test("a failure in Promise.all is retried, and the other steps are not", async () => {
+test("a later run repeats the order of the outcomes, whatever the timestamps and the order of the calls", async () => {
+  const { run, journal } = execution();
+  const code = (delayMs) => async (x) => {
+    const order = [];
+    const note = (name, work) => x.step(name, work).then(() => order.push(name));
+    await Promise.all([note("slow", () => delay(20)), delay(delayMs).then(() => note("fast", () => {}))]);
+    return order;
+  };
+  assert.deepEqual(await run(code(0)), ["fast", "slow"]);
+  for (const entry of journal) entry.endTime = timestampFromMs(0);
+  assert.deepEqual(await run(code(40)), ["fast", "slow"]);
+});
+
+test("each step has its own key, in all its tries", async () => {
+  const keys = [];
+  const outside = await execution().run(async (x) => {
+    const note = () => nextTurn().then(() => keys.push(x.idempotencyKey));
+    await x.step("a", async () => (await note()) > 1 || Promise.reject(new Error("down")));
+    const dedup = (name) =>
+      x.step(name, () => x.dedup(json(), () => note().then(() => `${name} ${x.runIdempotencyKey}`)));
+    return [...(await Promise.all([dedup("b"), dedup("c")])), x.idempotencyKey];
+  });
+  assert.deepEqual(outside, ["b 1@0", "c 1@0", "1@0"]);
+  assert.deepEqual([keys[0], new Set([...keys, "1@0"]).size], [keys[1], 4]);
+});
+
+test("a job that is sent between steps is sent once, or the flow is refused", async () => {
+  const mail = task("mail");
+  const send = (x, options) => x.client.send(mail, undefined, options);
+  const refusal = /sends "mail" outside a step.*execution.step/;
+  let tries = 0;
+  for (const [code, expected, sends, earlier] of [
+    [(x) => send(x).then(() => x.step("a", () => tries++ || Promise.reject(new Error("down")))), /^1$/, 1],
+    [(x) => x.sleep(1).then(() => send(x)), /sent/, 1],
+    [(x) => x.step("a", () => send(x)).then(() => x.sleep(1)), /undefined/, 1],
+    [(x) => x.dedup(json(), () => send(x)).then(() => x.sleep(1)), /undefined/, 1],
+    [(x) => send(x, { requestId: "a" }).then(() => x.sleep(1)), /undefined/, 1],
+    [(x) => send(x).then(() => x.sleep(1).catch(String)), refusal, 1],
+    [(x) => x.client.createMany([{ handler: "mail" }]).then(() => x.sleep(1)), refusal, 1],
+    [(x) => send(x).catch(String), refusal, 0, (x) => x.sleep(1)],
+  ]) {
+    const { run } = execution();
+    let count = 0;
+    const sent = async () => ++count && "sent";
+    if (earlier) await run(earlier);
+    assert.match(await run(code, { client: { send: sent, createMany: sent } }).then(String, String), expected);
+    assert.equal(count, sends);
+  }
+});
+
+test("a value that JSON would change is refused, with its path", async () => {
+  const returning = (value) => execution().run((x) => x.step("a", () => ({ rows: [value] })));
+  const error = Object.assign(new Error(), { code: 1 });
+  for (const value of [new Map([[1, 2]]), new Set(), NaN, -Infinity, /a/, new Date(NaN), new Int32Array(1), error]) {
+    await assert.rejects(returning(value), /value\.rows\[0\] is .*JSON cannot hold/);
+  }
+  class Row {
+    id = 1;
+  }
+  const kept = [new Row(), {}, null, new Date(0), Uint8Array.of(1), Object.assign(new Map(), { toJSON: () => 2 })];
+  assert.deepEqual(await returning(kept), { rows: [[{ id: 1 }, {}, null, "1970-01-01T00:00:00.000Z", "AQ==", 2]] });
+});
+
+test("a failure in Promise.all is replayed, and the other steps are not", async () => {
   const { run } = execution();
   const effects = [];
   const all = (charge) => (x) =>

@@ -8,7 +8,7 @@ import { Backoff, JournalMismatch, JournalOutcome, PermanentError, RetryAfter, S
 import { failureOf } from "../dist/cjs/failures.js";
 import { Flow } from "../dist/cjs/flow/flow.js";
 import { testCluster } from "../dist/cjs/worker/test-cluster.js";
-import { execution } from "./flows.mjs";
+import { execution, gate } from "./flows.mjs";
 
 const DAY_MS = 86_400_000;
 
@@ -23,13 +23,16 @@ function failing(...errors) {
 const down = (times) => failing(...Array.from({ length: times }, (_, at) => new RangeError(`down ${at + 1}`)));
 
 /** Runs a handler with pauses that take time, and returns its result or the report of its failure. */
-async function report(code, { journal = [], job, ...signals } = {}) {
+async function report(code, { journal = [], job, claimed = () => ({}), ...signals } = {}) {
   const { signal = new AbortController().signal, draining = new AbortController().signal } = signals;
+  const cluster = testCluster(new Map(), journal, false);
   const flow = new Flow({
-    execution: { id: 1n, jobId: 1n, token: 1n, idempotencyKey: "1@0", job: { ...job }, signal, draining },
-    cluster: testCluster(new Map(), journal, false),
+    execution: { id: 1n, jobId: 1n, token: 1n, runIdempotencyKey: "1@0", job: { ...job }, signal, draining },
+    cluster: { ...cluster, claim: async (request) => ({ ...(await cluster.claim(request)), ...claimed() }) },
     hasEntries: journal.length > 0,
+    hasDetailedJournals: true,
     log: assert.fail,
+    onRetry() {},
   });
   const step = (name, work, options = {}) => flow.steps.call(name, work, options);
   try {
@@ -66,11 +69,112 @@ test("every sleep has an entry, which a later run must reach", async () => {
   );
 });
 
+test("a sleep does not take the entry of another", async () => {
+  const [hour, day, later] = [[3_600_000], [DAY_MS], [new Date(0)]];
+  const named = (name, [ms]) => [ms, { name }];
+  const code = (sleeps) => async (x) => {
+    for (const [end, options] of sleeps)
+      await (end instanceof Date ? x.sleepUntil(end, options) : x.sleep(end, options));
+    return "awake";
+  };
+  for (const [first, second, expected] of [
+    [[named("trial", day)], [named("trial", hour)], /awake/],
+    [[day, day], [hour, day], /awake/],
+    [[day, hour], [[5], [6]], /awake/],
+    [[named("trial", day)], [named("grace", day)], /JournalMismatch.*"grace".*"trial"/],
+    [[day], [later], /JournalMismatch.*until a time/],
+    [[day], [hour, day], /JournalMismatch.*inserted sleep/],
+  ]) {
+    const { run } = execution();
+    await run(code(first));
+    assert.match(await run(code(second)).catch(String), expected);
+  }
+  const { run, journal } = execution();
+  await run(code([day]));
+  journal[0].sleep = undefined;
+  assert.equal(await run(code([named("any", hour)])), "awake");
+});
+
+test("a step without a policy has its task's", async () => {
+  for (const [options, tries] of [
+    [{}, 10],
+    [{ maxAttempts: 2 }, 2],
+    [{ atMostOnce: true }, 1],
+    [{ retry: { nonRetryableErrors: ["RangeError"] } }, 1],
+  ]) {
+    const work = down(20);
+    const message = await execution(options).run((x) => x.step("a", work).catch(({ message }) => message));
+    assert.deepEqual([message, work.tries], [`down ${tries}`, tries]);
+  }
+});
+
+test("an error that replaces a last try's is permanent too, and counts as a last attempt", async () => {
+  for (const [work, isLastAttempt] of [
+    [down(9), true],
+    [failing(new PermanentError("no")), false],
+  ]) {
+    const code = (x) => x.step("a", work, { maxAttempts: 1 }).catch(() => Promise.reject(new TypeError("own")));
+    const { permanent, errorClass, errorBases } = await report(code);
+    assert.deepEqual(
+      [permanent, errorClass, errorBases.includes("raftsched.LastAttempt")],
+      [true, "TypeError", isLastAttempt],
+    );
+  }
+});
+
+test("a try under an open circuit does not count, also in a later run", async () => {
+  const [journal, work] = [[], failing(new Error("1"), new Error("2"), new Snooze(7), new Error("3"), new Error("4"))];
+  const code = (x) => x.step("a", work, { maxAttempts: 2 });
+  assert.equal((await report(code, { journal, claimed: () => ({ isSpared: true }) })).snooze, true);
+  assert.match((await report(code, { journal })).error, /^StepFailed: 4 /);
+});
+
+test("a later run counts the tries in place, and waits for the rest of the pause", async () => {
+  const [journal, work, drain] = [[], down(9), new AbortController()];
+  const code = (x) =>
+    Promise.all([
+      x.step("a", work, { maxAttempts: 2, backoffMs: DAY_MS }),
+      x.step("b", () => nextTurn().then(() => drain.abort())),
+    ]);
+  assert.equal((await report(code, { journal, draining: drain.signal })).errorClass, "raftsched.Shutdown");
+  const endMs = Date.now() + 50;
+  journal[0].endTime = timestampFromMs(endMs - DAY_MS);
+  assert.match((await report(code, { journal })).error, /down 2/);
+  assert.ok(Date.now() >= endMs - 2);
+});
+
+test("no try overtakes a compensation, in any run", async () => {
+  const [journal, effects, ship, failed] = [[], [], down(1), gate()];
+  const slow = () => failed.then(() => nextTurn()).then(() => effects.push("slow"));
+  const code = (x) =>
+    Promise.all([
+      x.step("ship", ship, { backoffMs: DAY_MS }),
+      x.step("slow", slow, { backoffMs: 0 }),
+      x.step("pay", () => nextTurn().then(() => Promise.reject(new Error("declined"))), { maxAttempts: 1 }),
+    ]).catch(async (error) => {
+      failed.open();
+      await x.step("undo", () => effects.push("undo"));
+      throw error;
+    });
+  for (const run of [1, 2]) {
+    const { error, permanent } = await report(code, { journal });
+    assert.match(error, /declined.*is final/);
+    assert.deepEqual([run, permanent, effects, ship.tries], [run, true, ["slow", "undo"], 1]);
+  }
+});
+
+test("a handler that only waits for all its steps leaves them all their tries", async () => {
+  const steps = (x) => [x.step("a", down(1), { maxAttempts: 1 }), x.step("b", down(2), { backoffMs: 5 })];
+  const [a, b] = await report((x) => Promise.allSettled(steps(x)));
+  assert.deepEqual([a.reason.message, b.value], ["down 1", "done"]);
+});
+
 test("a wrong sleep or policy is a permanent error that names its field", async () => {
   const step = (options) => (x) => x.step("a", assert.fail, options);
   for (const [code, message, options] of [
     [(x) => x.sleep(366 * DAY_MS), /durationMs: .*a year/],
     [(x) => x.sleep("5"), /durationMs: must be a number/],
+    [(x) => x.sleep(1, { name: "x".repeat(151) }), /sleep's name must have/],
     [(x) => x.sleep(NaN), /durationMs: must be a number/],
     [(x) => x.sleepUntil(Date.now()), /time: is not a valid Date/],
     [(x) => x.sleepUntil(new Date("soon")), /time: is not a valid Date/],
@@ -137,8 +241,8 @@ test("jitter only shortens a pause", async () => {
 
 test("the journal decides about earlier tries, whatever the policy is now", async () => {
   for (const [first, later, expected] of [
-    [{ maxAttempts: 2 }, {}, "done"],
-    [{}, { maxAttempts: 2 }, "fallback"],
+    [{ maxAttempts: 2 }, { maxAttempts: 1 }, "done"],
+    [{ maxAttempts: 1 }, { maxAttempts: 2 }, "fallback"],
   ]) {
     const [{ run }, work] = [execution(), down(1)];
     const code = (policy) => (x) => x.step("a", work, policy).catch(() => x.step("b", () => "fallback"));
@@ -160,7 +264,7 @@ test("a snooze uses no try and cannot be caught, and the tries count on in the n
   }
 });
 
-test("concurrent and at-most-once steps pause in place, and record only their last error", async () => {
+test("concurrent and at-most-once steps pause in place, and record every try", async () => {
   const policy = { maxAttempts: 3 };
   const card = (x) => x.step("a", down(9), policy).catch(({ message }) => message);
   for (const [code, options] of [
@@ -171,7 +275,7 @@ test("concurrent and at-most-once steps pause in place, and record only their la
     assert.equal(await run(code), "down 3");
     assert.deepEqual(
       journal.filter(({ name }) => name !== "b").map(({ error }) => error.message),
-      ["down 3"],
+      ["down 1", "down 2", "down 3"],
     );
   }
 });
@@ -182,7 +286,7 @@ test("a step that pauses in place waits out a snooze, which uses no try", async 
   assert.deepEqual(await report(code), ["done", "done"]);
 });
 
-test("a stop, a drain and the end of the handler end a pause in place, and record nothing", async () => {
+test("a stop, a drain and the end of the handler end a pause in place", async () => {
   for (const [option, errorClass] of [
     ["signal", "AbortError"],
     ["draining", "raftsched.Shutdown"],
@@ -205,7 +309,7 @@ test("a stop, a drain and the end of the handler end a pause in place, and recor
     });
     assert.deepEqual([failure.errorClass, failure.permanent, work.tries], [errorClass, false, 1]);
     const outcomes = Object.fromEntries(journal.map(({ name, outcome }) => [name, JournalOutcome[outcome]]));
-    assert.deepEqual([outcomes.a, outcomes.b], ["PENDING", option === "neither" ? "FAILED" : "DONE"]);
+    assert.deepEqual([outcomes.a, outcomes.b], ["FAILED", option === "neither" ? "FAILED" : "DONE"]);
   }
 });
 
@@ -266,7 +370,8 @@ test("a last try's error is permanent in a later run too", async () => {
 
 test("a test gets the handler's own error, and the log says why it is final", async () => {
   const { run, lines } = execution();
-  const code = (x) => x.step("card", down(1), { errors: [RangeError] }).finally(() => x.step("undo", () => {}));
-  await assert.rejects(run(code), new RangeError("down 1"));
-  assert.match(lines.join(), /RangeError: down 1 \(the error of the step "card" is final.*option retry/);
+  const code = (x) => x.step("card", down(10), { errors: [RangeError] }).finally(() => x.step("undo", () => {}));
+  await assert.rejects(run(code), new RangeError("down 10"));
+  assert.match(lines.join(), /RangeError: down 10 \(the error of the step "card" is final/);
+  assert.match(lines[0], /try 1 of 10 .* If the handler expects RangeError, list it in retry.nonRetryableErrors/);
 });

@@ -60,6 +60,7 @@ class Run {
     if (answer === "down") throw new RetryAfter(0);
     if (answer === "snooze") throw new Snooze(0);
     if (answer === "broken" || answer === "refused") throw new PermanentError(answer);
+    if (answer === "run key") return execution.runIdempotencyKey;
     if (answer === "end") throw new Ended();
     if (answer === "large") return "x".repeat((1 << 20) - 2);
     return answer === "huge" ? "x".repeat((1 << 20) - 1) : answer;
@@ -86,7 +87,7 @@ class Run {
         return this.#note(await execution.step(name, work, { errors: [Declined], ...policy }));
       }
       case "sleep":
-        return action.until ? execution.sleepUntil(new Date(Date.now() + ms)) : execution.sleep(ms);
+        return action.until ? execution.sleepUntil(new Date(Date.now() + ms), { name }) : execution.sleep(ms, { name });
       case "dedup":
         return execution.dedup(text, () => this.answer(id));
       case "send":

@@ -15,6 +15,7 @@ import { type Job, JobSchema, JobState } from "../gen/raftsched/v1/job_pb.js";
 import { jobOf } from "../job-options.js";
 import { type Decoder, decodeStored } from "../values.js";
 import type { Run } from "./run.js";
+import type { Steps } from "./steps.js";
 
 /** An array, a generator or a stream, but not a string. */
 export type Items<T> = (Iterable<T> | AsyncIterable<T>) & object;
@@ -35,6 +36,7 @@ export class Children<R> {
   readonly #run: Run;
   readonly #entry: Spawn;
   readonly #decode: Decoder<R>;
+  readonly #steps: Steps;
 
   constructor(
     run: Run,
@@ -42,10 +44,12 @@ export class Children<R> {
     /** The number of children. */
     readonly size: number,
     decode: Decoder<R>,
+    steps: Steps,
   ) {
     this.#run = run;
     this.#entry = entry;
     this.#decode = decode;
+    this.#steps = steps;
   }
 
   /**
@@ -78,6 +82,8 @@ export class Children<R> {
     const { spawn, name } = this.#entry;
     // A `catch` or `finally` block also runs when the handler leaves for a wait.
     run.admit();
+    const ending = this.#steps.endSiblings();
+    if (ending) await ending;
     run.overlaps.refuseDuringStep("cancel");
     if ((await run.reach({ type: JournalEntryType.CANCEL, name })).settled) return;
     await run.call(ChildService.method.cancelChildren, { ...run.lease, spawn });

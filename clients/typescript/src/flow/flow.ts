@@ -15,13 +15,13 @@ import { duration } from "../job-options.js";
 import { checkOptions, checkType } from "../options.js";
 import { type Decoder, decodeStored } from "../values.js";
 import { Children, failureOfWait, type Items, pagesOf } from "./children.js";
-import { identityOf, SLEEP_SIGNAL } from "./journal.js";
-import { within } from "./nesting.js";
+import { identityOf } from "./journal.js";
+import { scopeIn, within } from "./nesting.js";
 import type { Overlap } from "./overlaps.js";
 import { checkName, lateCall, permanentIf, Run, type RunSettings } from "./run.js";
-import { sleep, timeoutMsOf } from "./sleeps.js";
+import { type SleepEnd, type SleepOptions, Sleeps } from "./sleeps.js";
 import { Steps } from "./steps.js";
-import type { StepFailure } from "./unhandled.js";
+import type { Finality } from "./unhandled.js";
 
 export interface WaitOptions {
   /** Throws WaitTimeout this long after the first run reached the wait, and again in later runs. Default: never. */
@@ -40,6 +40,7 @@ export class Flow {
   endsEarly = false;
   readonly steps: Steps;
   readonly #run: Run;
+  readonly #sleeps: Sleeps;
   #uploads = 0;
   /** The next wait for children covers the spawns with afterSpawn < number <= throughSpawn. */
   readonly #spawns = { afterSpawn: 0, throughSpawn: 0 };
@@ -50,17 +51,38 @@ export class Flow {
   constructor(settings: RunSettings) {
     this.#run = new Run(settings);
     this.steps = new Steps(this.#run);
+    this.#sleeps = new Sleeps(this.#run);
+  }
+
+  /** The idempotency key of the step whose function is the caller, if it has its own. */
+  get stepKey(): string | undefined {
+    return scopeIn(this.#run)?.key;
+  }
+
+  /** Applies rule J17 before the caller creates a job without a request id. The call must await any promise. */
+  admitSend(handler: string): Promise<void> | undefined {
+    const run = this.#run;
+    if (scopeIn(run) || run.closed || run.settings.execution.signal.aborted) return undefined;
+    // A `catch` or `finally` block also runs when the handler leaves for a wait.
+    run.admit();
+    run.looseSend = handler;
+    if (!run.settings.hasEntries) return undefined;
+    return run.read().then(() => {
+      const wait = run.journal.waitAhead();
+      if (wait) throw run.endForLooseSend(wait);
+    });
   }
 
   spawn<T, R>(key: string, items: Items<T>, describe: (item: T) => NewJob, decode: Decoder<R>): Promise<Children<R>> {
     return this.#during("spawn", key, async (overlap) => {
       checkType("decode", decode, "a function");
+      this.#run.failedLists.delete(key);
       const { settled } = await this.#run.reach({ type: Type.SPAWN, name: key });
       const { spawn, count } = settled
         ? { spawn: settled.spawn, count: settled.children?.total ?? 0 }
-        : await within(this.#run, () => this.#upload(key, pagesOf(items, describe), overlap));
+        : await within({ run: this.#run }, () => this.#upload(key, pagesOf(items, describe), overlap));
       this.#spawns.throughSpawn = Math.max(this.#spawns.throughSpawn, spawn);
-      return new Children(this.#run, { spawn, name: key, results: settled?.results ?? [] }, count, decode);
+      return new Children(this.#run, { spawn, name: key, results: settled?.results ?? [] }, count, decode, this.steps);
     });
   }
 
@@ -93,19 +115,13 @@ export class Flow {
     });
   }
 
-  sleep(end: { durationMs: number } | { time: Date }): Promise<void> {
-    return this.#wait(async () => {
-      const timeoutMs = timeoutMsOf(end);
-      const identity = identityOf({ type: Type.WAIT, signals: [SLEEP_SIGNAL] });
-      const repeat = this.#repeats.get(identity) ?? 0;
-      await sleep(this.#run, SLEEP_SIGNAL, repeat, timeoutMs);
-      this.#repeats.set(identity, repeat + 1);
-    });
+  sleep(end: SleepEnd, options: SleepOptions = {}): Promise<void> {
+    return this.#wait(() => this.#sleeps.call(end, options));
   }
 
   async patched(name: string): Promise<boolean> {
     checkName("patch", name);
-    this.#run.admit(this.steps.mayBeInside);
+    this.#run.admit(!!scopeIn(this.#run));
     const applies = this.#patches.get(name) ?? this.#decidePatch(name);
     this.#patches.set(name, applies);
     return applies;
@@ -172,7 +188,7 @@ export class Flow {
   async #upload(key: string, pages: ReturnType<typeof pagesOf>, overlap: Overlap) {
     const run = this.#run;
     const upload = { ...run.lease, key, upload: ++this.#uploads };
-    for await (const page of pages) {
+    for await (const page of this.#notingErrors(key, pages)) {
       if (run.ended) throw run.ended;
       const { concurrent } = overlap;
       const response = await run.call(ChildService.method.spawnChildren, { ...upload, ...page, concurrent });
@@ -181,6 +197,15 @@ export class Flow {
       return response;
     }
     throw new Error("the cluster has not completed the spawn at its last page");
+  }
+
+  async *#notingErrors<T>(key: string, pages: AsyncIterable<T>): AsyncGenerator<T> {
+    try {
+      yield* pages;
+    } catch (error) {
+      this.#run.failedLists.set(key, permanentIf(status.INVALID_ARGUMENT, error));
+      throw error;
+    }
   }
 
   async #decidePatch(name: string): Promise<boolean> {
@@ -238,6 +263,8 @@ export class Flow {
 
   async #during<T>(kind: "spawn" | "wait", name: string, body: (overlap: Overlap) => Promise<T>): Promise<T> {
     this.#run.admit();
+    const ending = this.steps.endSiblings();
+    if (ending) await ending;
     try {
       return await this.#run.overlaps.during(kind, name, body);
     } catch (error) {
@@ -248,12 +275,11 @@ export class Flow {
 }
 
 /** Returns what to report for an error that comes from this failure, so that the job is not retried. */
-function asFinal(thrown: unknown, { name, isLastTry }: StepFailure): unknown {
+function asFinal(thrown: unknown, { step: { name, isExhausted }, isHandled }: Finality): unknown {
   const { permanent, snooze } = failureOf(thrown);
   if (permanent || snooze) return thrown;
-  if (isLastTry) return new FinalFailure(thrown, `the retry policy of the step "${name}" allows no further try`);
-  const note =
-    `the error of the step "${name}" is final, because the handler went on after it; give the step a retry policy, ` +
-    "with its option retry or maxAttempts, to retry it before the handler sees its error";
-  return new FinalFailure(thrown, note);
+  const note = isHandled
+    ? `the error of the step "${name}" is final, because the handler went on after it`
+    : `the retry policy of the step "${name}" allows no further try`;
+  return new FinalFailure(thrown, note, isExhausted);
 }

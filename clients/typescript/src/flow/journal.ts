@@ -9,14 +9,14 @@ export const SLEEP_SIGNAL = "raftsched.sleep";
 
 /** The fields that identify a call in every run. */
 export type Call = Pick<JournalEntry, "type"> &
-  Partial<Pick<JournalEntry, "name" | "repeat" | "throughSpawn" | "failFast" | "signals">>;
+  Partial<Pick<JournalEntry, "name" | "repeat" | "throughSpawn" | "failFast" | "signals">> & {
+    sleep?: { name: string };
+  };
 
 export class Journal {
   /** The entries at the start of the run, by position. Those that the run adds are not kept. */
   readonly #entries: readonly JournalEntry[];
   readonly #byIdentity: Map<string, JournalEntry>;
-  /** The newest entry of each step's name. */
-  readonly newestSteps: ReadonlyMap<string, JournalEntry>;
   /** The positions that the run has reached, and the highest of them. */
   readonly #reached = new Set<number>();
   #furthest = -1;
@@ -24,6 +24,7 @@ export class Journal {
   #checked = 0;
   /** The entries that a run with the same path will reach. */
   readonly #path: readonly JournalEntry[];
+  readonly #waits: readonly JournalEntry[];
   /** The position of the first step that is unsettled, and whose function may therefore run again. */
   readonly #firstOpen: number;
   /** Once `unknownPatch` has found none, it never will. */
@@ -32,9 +33,9 @@ export class Journal {
   constructor(entries: readonly JournalEntry[]) {
     this.#entries = entries;
     this.#path = entries.filter((entry) => !mayBeSkipped(entry));
+    this.#waits = entries.filter(({ type }) => type === Type.WAIT);
     this.#firstOpen = entries.find((entry) => entry.type === Type.STEP && !isSettled(entry))?.position ?? Infinity;
     this.#byIdentity = new Map(entries.map((entry) => [identityOf(entry), entry]));
-    this.newestSteps = new Map(entries.filter(({ type }) => type === Type.STEP).map((entry) => [entry.name, entry]));
   }
 
   find(call: Call): JournalEntry | undefined {
@@ -58,6 +59,11 @@ export class Journal {
   /** Whether the entry is a nested, handled failure, and all steps that may have called it are settled. */
   isInSettledCall({ nested, handled, position }: JournalEntry): boolean {
     return nested && handled && position < this.#firstOpen;
+  }
+
+  /** Returns a wait of the earlier runs that this run has not reached. */
+  waitAhead(): JournalEntry | undefined {
+    return this.#waits.findLast(({ position }) => !this.#reached.has(position));
   }
 
   /** Whether earlier runs have come further than this one. A step in progress may reach any entry. */
@@ -136,11 +142,11 @@ export function identityOf({ type, name = "", repeat = 0, throughSpawn = 0, fail
   return `${type} ${repeat} ${type === Type.WAIT ? JSON.stringify([throughSpawn, !!failFast, signals]) : name}`;
 }
 
-export function describe({ type, name = "", signals = [] }: Call): string {
+export function describe({ type, name = "", signals = [], sleep }: Call): string {
   if (type === Type.CANCEL) return `the cancel of the spawn "${name}"`;
   if (type !== Type.WAIT) return `the ${Type[type]?.toLowerCase()} "${name}"`;
   const [signal = ""] = signals;
-  if (signal === SLEEP_SIGNAL) return "the sleep";
+  if (signal === SLEEP_SIGNAL) return sleep?.name ? `the sleep "${sleep.name}"` : "the sleep";
   if (isSleep(signal)) return `the pause of the step "${signal.slice(SLEEP_SIGNAL.length + 1)}"`;
   return signals.length ? `the wait for the signal "${signals.join('" or "')}"` : "the wait for children";
 }

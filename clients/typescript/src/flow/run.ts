@@ -24,7 +24,7 @@ export interface Cluster extends Pick<Client, "call"> {
   claim(
     request: MessageInitShape<typeof ClaimRequestSchema>,
     signal: AbortSignal,
-  ): Promise<Pick<ClaimResponse, "claimed" | "completed" | "result">>;
+  ): Promise<Pick<ClaimResponse, "claimed" | "completed" | "result" | "stepKey" | "isSpared">>;
   complete(request: MessageInitShape<typeof CompleteRequestSchema>): Promise<unknown>;
 }
 
@@ -33,7 +33,7 @@ export interface RunSettings {
     readonly id: bigint;
     readonly jobId: bigint;
     readonly token: bigint;
-    readonly idempotencyKey: string;
+    readonly runIdempotencyKey: string;
     readonly job: JobKind;
     readonly signal: AbortSignal;
     readonly draining: AbortSignal;
@@ -41,13 +41,15 @@ export interface RunSettings {
   readonly cluster: Cluster;
   /** Whether earlier runs have written to the journal. */
   readonly hasEntries: boolean;
+  /** Whether the cluster understands the keys, tries and order of steps, and the names of sleeps. */
+  readonly hasDetailedJournals: boolean;
   /** Set in a handler's test, where a step's pause takes no time. */
   readonly skipsPauses?: boolean;
   log(text: string): void;
   /** Is told of each call at which the cluster resets the execution's attempts. */
   onAttemptsReset?(): void;
   /** Is told of each failed try of a step that the handler does not see. */
-  onRetry?(text: string, failure: FailureReport): void;
+  onRetry(text: string, failure: FailureReport): void;
 }
 
 export class Run {
@@ -57,9 +59,13 @@ export class Run {
   closed = false;
   /** Empty until `read` has resolved. */
   journal = new Journal([]);
+  order = new AnswerOrder([]);
+  /** The handler of a job that this run has created outside any step, and that a later run would create again. */
+  looseSend?: string;
   readonly lease: { executionId: bigint; token: bigint };
+  /** The errors of spawns' iterables, by key. The journal lacks them, so no other call may follow one (rule J4). */
+  readonly failedLists = new Map<string, unknown>();
   readonly overlaps = new Overlaps();
-  readonly order = new AnswerOrder();
   readonly unhandled = new Unhandled();
   #reading?: Promise<void>;
   /** Aborts when the run is ended or abandons its steps. The first pause makes it. */
@@ -89,18 +95,22 @@ export class Run {
     this.#over?.abort();
   }
 
-  /** Whether the run should move to another worker. One that starts at most once cannot. */
-  get isHandingOver(): boolean {
-    const { draining, job } = this.settings.execution;
-    return draining.aborted && !job.atMostOnceGraceMs;
+  /** Whether a second run of the handler would repeat an effect. */
+  get mustNotRestart(): boolean {
+    return !!this.settings.execution.job.atMostOnceGraceMs || this.looseSend !== undefined;
   }
 
-  /** Waits in the handler's slot, but only until the run is ended, stopped or closed, or hands over. */
-  async pause(ms: number): Promise<void> {
+  /** Whether the run should move to another worker. */
+  get isHandingOver(): boolean {
+    return this.settings.execution.draining.aborted && !this.mustNotRestart;
+  }
+
+  /** Waits in the handler's slot, but only until `wake` aborts, or the run is ended, stopped or closed, or hands over. */
+  async pause(ms: number, wake: AbortSignal): Promise<void> {
     if (this.ended || this.closed || this.settings.skipsPauses) return;
-    const { signal, draining, job } = this.settings.execution;
+    const { signal, draining } = this.settings.execution;
     this.#over ??= new AbortController();
-    const early = AbortSignal.any([this.#over.signal, signal, ...(job.atMostOnceGraceMs ? [] : [draining])]);
+    const early = AbortSignal.any([this.#over.signal, wake, signal, ...(this.mustNotRestart ? [] : [draining])]);
     for (let leftMs = ms; leftMs >= 0; leftMs -= LONGEST_TIMER_MS)
       await pause(Math.min(leftMs, LONGEST_TIMER_MS), early);
   }
@@ -118,18 +128,21 @@ export class Run {
 
   /** Finds a call's entry. Unless that is `settled`, the call has been compared with the journal, and is to be sent. */
   async reach(call: Call): Promise<{ entry?: JournalEntry; settled?: JournalEntry }> {
-    if (call.type !== JournalEntryType.PATCH) this.unhandled.onCall();
+    const isNewStage = call.type !== JournalEntryType.STEP && call.type !== JournalEntryType.PATCH;
+    if (isNewStage) this.unhandled.onCall();
+    for (const error of this.failedLists.values()) throw this.end(error);
     await this.read();
     const entry = this.journal.reach(call);
     if (entry && isSettled(entry)) return { entry, settled: entry };
     // Meanwhile, the other calls of a `Promise.all` reach their entries.
-    await this.order.turn();
+    await this.order.caughtUp();
     const skipped = this.journal.skippedBefore(entry);
     if (skipped) throw this.endAsMismatch(skipped, `come to ${describe(call)}`, "change a flow's code with patched()");
     const patch = !entry && this.journal.unknownPatch(Date.now());
     if (patch) this.end(new Snooze(OLD_CODE_SNOOZE_MS, `this worker's code lacks ${describe(patch)}`));
     if (this.ended) throw this.ended;
-    if (call.type !== JournalEntryType.STEP && call.type !== JournalEntryType.PATCH) this.settings.onAttemptsReset?.();
+    if (call.type === JournalEntryType.WAIT && this.looseSend !== undefined) throw this.endForLooseSend(call);
+    if (isNewStage) this.settings.onAttemptsReset?.();
     return { entry };
   }
 
@@ -139,6 +152,13 @@ export class Run {
     const text = `the handler has ${action} without reaching ${skipped}; decide branches in steps, and ${advice}`;
     const isOldCode = this.journal.hasMissedRecentPatch(entry, Date.now());
     return this.end(isOldCode ? new Snooze(OLD_CODE_SNOOZE_MS, text) : new JournalMismatch(text));
+  }
+
+  /** Applies rule J17 to a run that has a loose send before this wait. */
+  endForLooseSend(wait: Call): unknown {
+    const problem = `the handler sends "${this.looseSend}" outside a step, and starts again after ${describe(wait)}`;
+    const advice = "send it inside execution.step, or give the send a requestId";
+    return this.end(new PermanentError(`${problem}, so the job would be sent again: ${advice}`));
   }
 
   log(text: string): void {
@@ -156,10 +176,11 @@ export class Run {
       pageToken = page.nextPageToken;
     } while (pageToken);
     this.journal = new Journal(entries);
+    this.order = new AnswerOrder(entries);
   }
 }
 
-export function checkName(kind: "step" | "patch", name: string): void {
+export function checkName(kind: "step" | "patch" | "sleep", name: string): void {
   if (typeof name !== "string" || !name || [...name].length > MAX_NAME) {
     throw new PermanentError(`a ${kind}'s name must have 1 to ${MAX_NAME} characters`);
   }

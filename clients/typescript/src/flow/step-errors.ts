@@ -7,7 +7,8 @@ import { mask } from "../masking.js";
 import { parseIfJson } from "../values.js";
 
 const MAX_MESSAGE_BYTES = 4 << 10;
-const MAX_DETAILS_BYTES = 16 << 10;
+/** Leaves room for a verdict. */
+const MAX_DETAILS_BYTES = (16 << 10) - 64;
 /** Values that are nested deeper or are longer are omitted. The first limits with which an error fits are used. */
 const LIMITS = [
   { depth: 5, length: 8_000 },
@@ -45,28 +46,39 @@ interface Details {
 export interface Verdict {
   /** The step is tried again after this pause. */
   pauseMs?: number;
+  /** The try has failed under an open circuit breaker, so it does not count. */
+  isSpared?: true;
   isLastTry?: true;
 }
 
+/** The SDKs of all languages have these names. */
+type StoredVerdict = { pause_ms?: number; spared?: true; last_try?: true };
+
 export function verdictOf(stored?: StoredError): Verdict {
-  const details = (stored && parseIfJson(stored.details)) as { pause_ms?: number; last_try?: true } | undefined;
-  return { pauseMs: details?.pause_ms, isLastTry: details?.last_try };
+  const details = (stored && parseIfJson(stored.details)) as StoredVerdict | undefined;
+  return { pauseMs: details?.pause_ms, isSpared: details?.spared, isLastTry: details?.last_try };
 }
 
-export function storeError(thrown: unknown, { pauseMs, isLastTry }: Verdict = {}): StoredError {
-  // The Python SDK has the same name for the pause.
-  const verdict = { pause_ms: pauseMs, last_try: isLastTry };
+/** Returns the error with this verdict in place of its own. */
+export function withVerdict({ errorClass, message, details }: StoredError, verdict: Verdict): StoredError {
+  const fields: StoredVerdict = { pause_ms: verdict.pauseMs, spared: verdict.isSpared, last_try: verdict.isLastTry };
+  const merged = JSON.stringify({ ...(parseIfJson(details) as object), ...fields });
+  return { errorClass, message, details: Buffer.from(merged) };
+}
+
+export function storeError(thrown: unknown, verdict: Verdict = {}): StoredError {
   const { errorClass = "Error", error } = failureOf(thrown);
-  const withoutError = Buffer.from(pauseMs !== undefined || isLastTry ? JSON.stringify(verdict) : "");
+  const stored = (message: string, details = "") =>
+    withVerdict({ errorClass, message, details: Buffer.from(details) }, verdict);
   try {
     for (const limits of LIMITS) {
-      const details = Buffer.from(JSON.stringify({ ...verdict, $error: detailsOf(thrown, limits, []) }));
-      if (details.length <= MAX_DETAILS_BYTES) return { errorClass, message: messageOf(thrown), details };
+      const details = JSON.stringify({ $error: detailsOf(thrown, limits, []) });
+      if (Buffer.byteLength(details) <= MAX_DETAILS_BYTES) return stored(messageOf(thrown), details);
     }
-    return { errorClass, message: messageOf(thrown), details: withoutError };
+    return stored(messageOf(thrown));
   } catch (problem) {
     // The step's failure must be recorded, even if the thrown value refuses to be read.
-    return { errorClass, message: messageOf(`${error}\n${failureOf(problem).error}`), details: withoutError };
+    return stored(messageOf(`${error}\n${failureOf(problem).error}`));
   }
 }
 

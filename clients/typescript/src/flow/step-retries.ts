@@ -1,7 +1,7 @@
 /** Checks a step's retry policy, and decides by it whether and when the step is tried again (rule J14). */
 
 import { create } from "@bufbuild/protobuf";
-import { type Duration, durationFromMs, durationMs } from "@bufbuild/protobuf/wkt";
+import { durationFromMs, durationMs } from "@bufbuild/protobuf/wkt";
 import { invalid } from "../errors.js";
 import type { RetryRules } from "../failures.js";
 import { Backoff, type RetryPolicy, RetryPolicySchema } from "../gen/raftsched/v1/job_pb.js";
@@ -39,43 +39,67 @@ export function policyOf(options: RetryOptions): StepPolicy | undefined {
   if (!given) return undefined;
   checkMessage(RetryPolicySchema, given, "retry");
   const retry = withDefault(given);
-  const { backoff, nonRetryableErrors } = retry;
-  const maxAttempts = between("maxAttempts", retry.maxAttempts === 0 ? 3 : retry.maxAttempts, 1, MAX_ATTEMPTS);
+  const policy = jobPolicyOf(retry) as StepPolicy;
+  const { maxAttempts, initialMs, maxMs, multiplier, backoff } = policy;
+  between("maxAttempts", maxAttempts, 1, MAX_ATTEMPTS);
   if (!Number.isInteger(maxAttempts)) throw invalid("retry.maxAttempts", "must be a whole number");
-  const initialMs = msOf("initialBackoff", retry.initialBackoff, 0, MAX_BACKOFF_MS) ?? 1_000;
-  const maxMs =
-    msOf("maxBackoff", retry.maxBackoff, retry.initialBackoff ? initialMs : 0, MAX_BACKOFF_MS) ??
-    Math.max(initialMs, 3_600_000);
-  const multiplier = between("multiplier", retry.multiplier === 0 ? 2 : retry.multiplier, 1, 100);
+  between("initialBackoff", initialMs, 0, MAX_BACKOFF_MS, " ms");
+  between("maxBackoff", maxMs, retry.initialBackoff ? initialMs : 0, MAX_BACKOFF_MS, " ms");
+  between("multiplier", multiplier, 1, 100);
   if (!(backoff in Backoff)) throw invalid("retry.backoff", "must be EXPONENTIAL, FIXED or LINEAR");
   if (multiplier !== 2 && (backoff === Backoff.FIXED || backoff === Backoff.LINEAR)) {
     throw invalid("retry.multiplier", "applies only to EXPONENTIAL; leave it unset");
   }
-  const jitter = between("jitter", retry.jitter, 0, 1);
-  const maxElapsedMs = msOf("maxElapsed", retry.maxElapsed, 1, YEAR_MS) ?? Infinity;
-  return { maxAttempts, initialMs, maxMs, multiplier, jitter, backoff, maxElapsedMs, nonRetryableErrors };
+  between("jitter", policy.jitter, 0, 1);
+  if (retry.maxElapsed) between("maxElapsed", policy.maxElapsedMs, 1, YEAR_MS, " ms");
+  return policy;
+}
+
+/** Fills in the defaults of a job's policy, if the lease has one. */
+export function jobPolicyOf(retry?: RetryPolicy): StepPolicy | undefined {
+  if (!retry) return undefined;
+  const { maxAttempts, initialBackoff, maxBackoff, multiplier, jitter, backoff, maxElapsed } = retry;
+  const initialMs = initialBackoff ? durationMs(initialBackoff) : 1_000;
+  return {
+    maxAttempts: maxAttempts === 0 ? 3 : maxAttempts,
+    initialMs,
+    maxMs: maxBackoff ? durationMs(maxBackoff) : Math.max(initialMs, 3_600_000),
+    multiplier: multiplier === 0 ? 2 : multiplier,
+    jitter,
+    backoff,
+    maxElapsedMs: maxElapsed ? durationMs(maxElapsed) : Infinity,
+    nonRetryableErrors: retry.nonRetryableErrors,
+  };
+}
+
+/** Whether the policy retries such an error, as long as tries are left. */
+export function isRetried({ errorClass = "Error", errorBases, permanent }: RetryRules, policy: StepPolicy): boolean {
+  return !permanent && ![errorClass, ...errorBases].some((name) => policy.nonRetryableErrors.includes(name));
 }
 
 /** The tries of one call of a step that have failed and were followed by a pause, in this run or in earlier ones. */
 export class Tries {
-  count = 0;
+  /** Those that count towards the policy's attempts. */
+  used = 0;
+  /** The pause grows with all of them, also with those that were spared. */
+  #count = 0;
   #firstMs = Date.now();
   #pausedMs = 0;
 
   /** `beganMs` is the start of the try, if an earlier run has made it. */
-  add(pauseMs: number, beganMs = Infinity): void {
-    this.count++;
+  add(pauseMs: number, isSpared = false, beganMs = Infinity): void {
+    this.#count++;
+    if (!isSpared) this.used++;
     this.#pausedMs += pauseMs;
     this.#firstMs = Math.min(this.#firstMs, beganMs);
   }
 
   /** Returns the pause after the current try, which has failed. Returns nothing if that try was the last. */
-  pauseMsAfter(failure: RetryRules, policy: StepPolicy): number | undefined {
-    const { errorClass = "Error", errorBases, permanent, retryAfterMs } = failure;
-    const number = this.count + 1;
-    if (permanent || number >= policy.maxAttempts) return undefined;
-    if ([errorClass, ...errorBases].some((name) => policy.nonRetryableErrors.includes(name))) return undefined;
-    const pauseMs = retryAfterMs || backoffMs(policy, number);
+  pauseMsAfter(failure: RetryRules, policy: StepPolicy, isSpared = false): number | undefined {
+    if (!isRetried(failure, policy)) return undefined;
+    const pauseMs = failure.retryAfterMs || backoffMs(policy, this.#count + 1);
+    if (isSpared) return pauseMs;
+    if (this.used + 1 >= policy.maxAttempts) return undefined;
     // The pauses count even if the clock does not show them, as in a handler's test, which skips them.
     const elapsedMs = Math.max(Date.now() - this.#firstMs, this.#pausedMs);
     return elapsedMs + pauseMs > policy.maxElapsedMs ? undefined : pauseMs;
@@ -88,11 +112,7 @@ function backoffMs({ initialMs, maxMs, multiplier, jitter, backoff }: StepPolicy
   return Math.round(Math.min(initialMs * growth, maxMs) * (1 - jitter * Math.random()));
 }
 
-function msOf(field: string, value: Duration | undefined, lowMs: number, highMs: number): number | undefined {
-  return value && between(field, durationMs(value), lowMs, highMs, " ms");
-}
-
-function between(field: string, value: number, low: number, high: number, unit = ""): number {
-  if (typeof value === "number" && value >= low && value <= high) return value;
+function between(field: string, value: number, low: number, high: number, unit = ""): void {
+  if (typeof value === "number" && value >= low && value <= high) return;
   throw invalid(`retry.${field}`, `must be from ${low} to ${high}${unit}`);
 }

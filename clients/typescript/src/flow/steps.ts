@@ -1,4 +1,4 @@
-/** Runs the steps of one run, or answers them from the journal, by rules J3 to J6 and J14. */
+/** Runs the steps of one run, or answers them from the journal, by rules J3 to J6, J14, J16 and J19. */
 
 import { isUint8Array } from "node:util/types";
 import { timestampMs } from "@bufbuild/protobuf/wkt";
@@ -9,16 +9,16 @@ import { ResultEncoding } from "../gen/raftsched/v1/execution_pb.js";
 import type { RetryOptions } from "../job-options.js";
 import { type Decoder, decodeStored, encodeResult, json, MAX_STEP_BYTES } from "../values.js";
 import { isSettled, SLEEP_SIGNAL } from "./journal.js";
-import { isWithin, within } from "./nesting.js";
+import { scopeIn, within } from "./nesting.js";
 import type { Overlap } from "./overlaps.js";
-import { checkName, lateCall, outcomeOfRefusal, permanentIf, type Run } from "./run.js";
+import { type Cluster, checkName, lateCall, outcomeOfRefusal, permanentIf, type Run } from "./run.js";
 import { sleep } from "./sleeps.js";
-import { type ErrorClass, rebuildError, type StoredError, storeError, verdictOf } from "./step-errors.js";
-import { policyOf, type StepPolicy, Tries } from "./step-retries.js";
+import { type ErrorClass, rebuildError, type StoredError, storeError, verdictOf, withVerdict } from "./step-errors.js";
+import { isRetried, jobPolicyOf, policyOf, type StepPolicy, Tries } from "./step-retries.js";
 
 /**
  * `retry`, or `maxAttempts` and `backoffMs`, give the step its own retry policy, and mean what they mean for a job.
- * Without them, a step has one try in each run.
+ * Without them, the step is retried by its job's policy.
  */
 export interface StepOptions<T> extends RetryOptions {
   /** Reads the result. Default: `json()`. */
@@ -34,21 +34,29 @@ interface Step {
   readonly name: string;
   /** That of the current try, once `#reach` has resolved. */
   repeat: number;
+  /** Unset only if neither the step nor its lease has a policy. */
   readonly policy?: StepPolicy;
-  tries: Tries;
+  readonly tries: Tries;
   readonly work: () => unknown;
   readonly errors: readonly ErrorClass[];
   readonly overlap: Overlap;
-  readonly mayBeInner: boolean;
+  /** The error of the latest try that was followed by a pause. */
+  lastError?: StoredError;
+  /** The pause in place that is to precede the next try. */
+  pauseMs?: number;
+  /** Set when the step must begin no further try (rule J19). */
+  givesUp?: true;
+  /** Ends the current pause in place. */
+  wake?: AbortController;
 }
 
-/** How a claimed step has ended if it has neither a result nor an error for the handler. */
-type Interruption = "slept" | "handing over";
+/** How a try has ended if it has neither a result nor an error for the handler. */
+type Interruption = "retried" | "handing over";
 
 export class Steps {
   /** The steps that the handler has called, until they have ended. */
   readonly called = new Pending();
-  /** The steps that were allowed to begin, until their outcomes are stored. */
+  /** The tries that were allowed to begin, until their outcomes are stored. */
   readonly #begun = new Pending();
   /**
    * The step that is recording a pause and checking its sleep, or passing those of earlier runs. Other steps wait for
@@ -57,50 +65,49 @@ export class Steps {
   readonly #sleeping = new Pending();
   /** Counts each name's errors that are in the journal. */
   readonly #repeats = new Map<string, number>();
-  /**
-   * A run that is draining or closed begins only inner steps. This counts the functions from before then that are in
-   * progress. Until those have ended, any step may be an inner one, since a callback can lose its async context.
-   */
-  #earlier = 0;
+  /** The steps in progress, each with the promise of its outcome. */
+  readonly #active = new Map<Step, Promise<unknown>>();
+  /** Those of them that were in progress when another step's error reached the handler. */
+  readonly #siblings = new Set<Step>();
 
   constructor(private readonly run: Run) {}
 
-  get mayBeInside(): boolean {
-    return this.#earlier > 0 || isWithin(this);
+  /**
+   * Call this before each call of the handler, which may be a compensation (rule J19). If a step's error has reached
+   * the handler, the steps that were then in progress give up, and the returned promise resolves when they have ended.
+   */
+  endSiblings(): Promise<void> | undefined {
+    if (!this.#siblings.size || scopeIn(this.run)) return undefined;
+    for (const step of this.#siblings) {
+      step.givesUp = true;
+      step.wake?.abort();
+    }
+    return Promise.allSettled([...this.#siblings].map((step) => this.#active.get(step))).then(() => this.run.admit());
   }
 
   async call<T>(name: string, work: () => unknown, options: StepOptions<T>): Promise<T> {
     const { decode, errors } = options;
-    const { run, mayBeInside: mayBeInner } = this;
+    const { run } = this;
     checkName("step", name);
-    run.admit(mayBeInner);
-    if (isWithin(this) || isWithin(run)) {
+    if (scopeIn(run)) {
       const refused = `the step "${name}" cannot be called inside another step or a spawn`;
       const advice = "call it from the handler itself";
       throw run.end(new PermanentError(`${refused}, because a later run could skip it unnoticed: ${advice}`));
     }
+    run.admit();
     const policy = this.#policyOf(options);
-    let answer: JournalEntry | undefined;
-    const outcome = run.overlaps.during("step", name, async (overlap) => {
-      const repeat = this.#repeats.get(name) ?? 0;
-      const step = {
-        name,
-        repeat,
-        policy,
-        tries: new Tries(),
-        work,
-        errors: errors ?? [],
-        overlap,
-        mayBeInner,
-      };
-      for (;;) {
-        const { entry, settled } = await this.#reach(step);
-        answer = settled;
-        const result = settled ? this.#recall(step, settled) : await this.#begin(step, entry);
-        if (result !== "slept") return result;
-      }
-    });
-    const result = await this.called.add(outcome).finally(() => answer && run.order.turn(answer));
+    const ending = this.endSiblings();
+    if (ending) await ending;
+    const result = await this.called.add(
+      run.overlaps.during("step", name, (overlap) => {
+        run.unhandled.onCall();
+        const repeat = this.#repeats.get(name) ?? 0;
+        const step = { name, repeat, policy, tries: new Tries(), work, errors: errors ?? [], overlap };
+        const outcome = this.#outcomeOf(step);
+        this.#active.set(step, outcome);
+        return outcome;
+      }),
+    );
     run.unhandled.supersede({ type: JournalEntryType.STEP, name });
     try {
       // The first run decodes the value too, so that it sees what later runs will see.
@@ -112,9 +119,22 @@ export class Steps {
 
   #policyOf(options: RetryOptions): StepPolicy | undefined {
     try {
-      return policyOf(options);
+      return policyOf(options) ?? jobPolicyOf(this.run.settings.execution.job.retry);
     } catch (error) {
       throw permanentIf(status.INVALID_ARGUMENT, error);
+    }
+  }
+
+  async #outcomeOf(step: Step): Promise<Uint8Array> {
+    try {
+      for (;;) {
+        const { entry, settled } = await this.#reach(step);
+        const result = await (settled ? this.#recall(step, settled) : this.#begin(step, entry));
+        if (result !== "retried") return result;
+      }
+    } finally {
+      this.#active.delete(step);
+      this.#siblings.delete(step);
     }
   }
 
@@ -126,106 +146,145 @@ export class Steps {
     }
     const first = this.run.journal.find({ type: JournalEntryType.STEP, name: step.name, repeat: step.repeat });
     const reaching = this.#passEarlierTries(step);
-    return first && isSettled(first) && verdictOf(first.error).pauseMs !== undefined
+    return first && !first.concurrent && isSettled(first) && verdictOf(first.error).pauseMs !== undefined
       ? this.#sleeping.add(reaching)
       : reaching;
   }
 
   /** The journal decides whether a failure is followed by a pause and another try, whatever the step's policy is now. */
   async #passEarlierTries(step: Step): ReturnType<Run["reach"]> {
+    const { run } = this;
     for (; ; step.repeat++) {
-      const found = await this.run.reach({ type: JournalEntryType.STEP, name: step.name, repeat: step.repeat });
+      const call = { type: JournalEntryType.STEP, name: step.name, repeat: step.repeat };
+      const found = await run.reach(call);
+      const { entry, settled } = found;
       // This run does not make the call that got this failure (rule J1).
-      if (found.entry && this.run.journal.isInSettledCall(found.entry) && !this.run.overlaps.active.spawn) continue;
-      const { pauseMs } = verdictOf(found.settled?.error);
-      if (pauseMs === undefined) return found;
-      step.tries.add(pauseMs, found.settled?.startTime && timestampMs(found.settled.startTime));
-      await this.#sleep(step, pauseMs);
+      if (entry && run.journal.isInSettledCall(entry)) continue;
+      const { pauseMs, isSpared } = verdictOf(entry?.error);
+      if (!entry || pauseMs === undefined) return found;
+      step.tries.add(pauseMs, isSpared, entry.startTime && timestampMs(entry.startTime));
+      step.lastError = entry.error;
+      const elapsedMs = entry.endTime ? Math.max(Date.now() - timestampMs(entry.endTime), 0) : 0;
+      const leftMs = Math.max(pauseMs - elapsedMs, 0);
+      const hasSlept = run.journal.find({ type: JournalEntryType.WAIT, signals: [pauseOf(step)], repeat: step.repeat });
+      if (!hasSlept && run.journal.find({ ...call, repeat: step.repeat + 1 })) continue;
+      if (entry.concurrent && !hasSlept) step.overlap.concurrent = true;
+      if (hasSlept || (settled && !this.#pausesInPlace(step))) await this.#sleep(step, leftMs);
+      else step.pauseMs = leftMs;
+      // The cluster lets the next try take over the entry of an unsettled one.
+      if (!settled) return found;
     }
   }
 
-  #sleep({ name, repeat }: Step, pauseMs: number): Promise<void> {
-    // The handler must not take a refused sleep for the step's failure (rule J4).
-    return sleep(this.run, `${SLEEP_SIGNAL}/${name}`, repeat, pauseMs).catch((error) =>
-      Promise.reject(this.run.end(error)),
-    );
+  #pausesInPlace({ overlap }: Step): boolean {
+    return overlap.concurrent || this.run.closed || this.run.mustNotRestart;
   }
 
-  #recall({ name, repeat, errors }: Step, { outcome, value, error, concurrent }: JournalEntry): Uint8Array {
+  #sleep(step: Step, pauseMs: number): Promise<void> {
+    // The handler must not take a refused sleep for the step's failure (rule J4).
+    return sleep(this.run, pauseOf(step), step.repeat, pauseMs).catch((error) => Promise.reject(this.run.end(error)));
+  }
+
+  async #pauseInPlace(step: Step, pauseMs: number): Promise<void> {
+    const { run } = this;
+    const { signal } = run.settings.execution;
+    step.wake = new AbortController();
+    if (!step.givesUp) await run.pause(pauseMs, step.wake.signal);
+    if (run.ended || signal.aborted) throw run.end(signal.reason);
+    // The handler has ended without this step, which stays open for a later run.
+    if (run.closed && !step.givesUp) throw lateCall();
+  }
+
+  async #recall(step: Step, entry: JournalEntry): Promise<Uint8Array> {
+    const { outcome, value, error, concurrent } = entry;
+    await this.run.order.remembered(entry);
     if (outcome === JournalOutcome.DONE) return value;
     if (outcome === JournalOutcome.RESULT_LOST) {
-      throw this.run.end(new PermanentError(`the step "${name}" has taken effect, but ${error?.message}`));
+      throw this.run.end(new PermanentError(`the step "${step.name}" has taken effect, but ${error?.message}`));
     }
-    const rebuilt = rebuildError(error as StoredError, errors);
-    this.#repeats.set(name, repeat + 1);
-    this.run.unhandled.onStepFailed({ error: rebuilt, name, concurrent, isLastTry: verdictOf(error).isLastTry });
-    throw rebuilt;
+    throw this.#errorFor(step, error as StoredError, concurrent, true);
   }
 
-  async #begin(step: Step, entry?: JournalEntry): Promise<Uint8Array | "slept"> {
-    const { execution } = this.run.settings;
-    if (execution.signal.aborted) throw this.run.end(execution.signal.reason);
+  /** Returns the error that the handler is about to get. */
+  #errorFor(step: Step, stored: StoredError, concurrent: boolean, isRemembered: boolean): Error {
+    const { name, repeat, errors, policy } = step;
+    const error = rebuildError(stored, errors);
+    const { isLastTry } = verdictOf(stored);
+    const isExhausted = isLastTry && !!policy && isRetried(failureOf(error), policy);
+    this.#repeats.set(name, repeat + 1);
+    this.run.unhandled.onStepFailed({ name, error, concurrent, isRemembered, isLastTry, isExhausted });
+    for (const other of this.#active.keys()) this.#siblings.add(other);
+    return error;
+  }
+
+  async #begin(step: Step, entry?: JournalEntry): Promise<Uint8Array | "retried"> {
+    const { run } = this;
+    const { signal } = run.settings.execution;
+    if (step.pauseMs !== undefined) await this.#pauseInPlace(step, step.pauseMs);
+    step.pauseMs = undefined;
+    if (signal.aborted) throw run.end(signal.reason);
     // The handler has ended while the sleep before this try was being checked.
-    if (this.run.closed && step.tries.count) throw lateCall();
-    if (!this.run.isHandingOver || step.mayBeInner) {
+    if (run.closed && step.lastError && !step.givesUp) throw lateCall();
+    if (!run.isHandingOver) {
       const outcome = await this.#begun.add(this.#perform(step, entry));
       if (outcome !== "handing over") return outcome;
     }
     await this.#begun.ended();
-    throw this.run.end(new Shutdown());
+    throw run.end(new Shutdown());
   }
 
   async #perform(step: Step, entry?: JournalEntry): Promise<Uint8Array | Interruption> {
+    const { run } = this;
     if (entry?.concurrent) step.overlap.concurrent = true;
-    const remembered = await this.#claim(step, entry);
-    if (remembered) return remembered;
+    const { completed, result, stepKey, isSpared } = await this.#claim(step, entry);
+    if (completed) return result;
+    // The claim gives the surrender an entry. A try that was interrupted may have taken effect, so it is made again.
+    if (step.givesUp && step.lastError && entry?.outcome !== JournalOutcome.PENDING) {
+      throw await this.#fail(step, withVerdict(step.lastError, { isLastTry: true }));
+    }
     for (;;) {
-      const tried = await this.#work(step).then(
+      const tried = await within({ run, key: stepKey }, step.work).then(
         (value) => ({ value }),
         (thrown: unknown) => ({ thrown }),
       );
       if ("value" in tried) return this.#succeed(step, tried.value);
-      const interruption = await (step.policy
-        ? this.#pause(step, step.policy, tried.thrown)
-        : this.#fail(step, tried.thrown));
-      if (interruption) return interruption;
+      if (run.ended || run.settings.execution.signal.aborted) throw tried.thrown;
+      const error = unwrapShutdown(tried.thrown);
+      if (!(error instanceof Snooze)) return this.#onError(step, error, isSpared);
+      if (error instanceof Shutdown) return "handing over";
+      // A test that skips pauses would never reach the time for which the step is waiting.
+      if (!this.#pausesInPlace(step) || run.settings.skipsPauses) throw run.end(error);
+      await this.#pauseInPlace(step, failureOf(error).retryAfterMs);
+      if (run.isHandingOver) return "handing over";
+      if (step.givesUp) {
+        const last = step.lastError ?? storeError(new Error(`the step has given up its snooze: ${error.message}`));
+        throw await this.#fail(step, withVerdict(last, { isLastTry: true }));
+      }
     }
   }
 
-  /** Follows a failed try of a step that has a policy. Resolves to nothing if the next try uses the same claim. */
-  async #pause(step: Step, policy: StepPolicy, thrown: unknown): Promise<Interruption | undefined> {
-    const { run } = this;
-    const { signal, job } = run.settings.execution;
-    const error = unwrapShutdown(thrown);
-    if (run.ended || signal.aborted) return this.#fail(step, thrown);
-    if (error instanceof Shutdown) return "handing over";
-    const isInPlace = step.overlap.concurrent || !!job.atMostOnceGraceMs || run.closed;
-    const isSnooze = error instanceof Snooze;
-    // A test that skips pauses would never reach the time for which the step is waiting.
-    if (isSnooze && (!isInPlace || run.settings.skipsPauses)) throw run.end(error);
+  /** Records a failed try. Throws the handler's error, unless another try follows. */
+  async #onError(step: Step, thrown: unknown, isClaimSpared?: boolean): Promise<"retried"> {
+    const { policy, tries } = step;
+    const { settings } = this.run;
     const failure = failureOf(thrown);
-    const pauseMs = isSnooze ? failure.retryAfterMs : step.tries.pauseMsAfter(failure, policy);
-    if (pauseMs === undefined) return this.#fail(step, thrown, true);
-    if (!isSnooze) {
-      step.tries.add(pauseMs);
-      const which = `try ${step.tries.count} of ${policy.maxAttempts} of the step "${step.name}"`;
-      run.settings.onRetry?.(`${which} has failed, and the next follows in ${pauseMs} ms`, failure);
+    const isSpared = (isClaimSpared && !settings.execution.job.atMostOnceGraceMs) || undefined;
+    const pauseMs = policy && !step.givesUp ? tries.pauseMsAfter(failure, policy, isSpared) : undefined;
+    if (!policy || pauseMs === undefined) {
+      const error = await this.#fail(step, storeError(thrown, { isLastTry: policy && true }));
+      if (isError(thrown)) error.stack = thrown.stack;
+      throw error;
     }
-    if (!isInPlace) {
-      await this.#sleeping.add(this.#recordAndSleep(step, thrown, pauseMs));
-      return "slept";
-    }
-    await run.pause(pauseMs);
-    if (run.ended || signal.aborted) throw run.end(signal.reason);
-    // The handler has ended without this step. Its entry stays pending, so a later run tries it again.
-    if (run.closed) throw thrown;
-    return run.isHandingOver ? "handing over" : undefined;
-  }
-
-  async #recordAndSleep(step: Step, thrown: unknown, pauseMs: number): Promise<void> {
-    await this.#complete(step, { error: storeError(thrown, { pauseMs }) });
-    await this.#sleep(step, pauseMs);
-    this.#repeats.set(step.name, ++step.repeat);
+    tries.add(pauseMs, isSpared);
+    const which = isSpared ? "a try under an open circuit" : `try ${tries.used} of ${policy.maxAttempts}`;
+    settings.onRetry(`${which} of the step "${step.name}" has failed, and the next follows in ${pauseMs} ms`, failure);
+    step.lastError = storeError(thrown, { pauseMs, isSpared });
+    const isInPlace = this.#pausesInPlace(step);
+    const recording = this.#complete(step, { error: step.lastError, isRetried: true });
+    await (isInPlace ? recording : this.#sleeping.add(recording.then(() => this.#sleep(step, pauseMs))));
+    if (isInPlace) step.pauseMs = pauseMs;
+    step.repeat++;
+    return "retried";
   }
 
   async #succeed(step: Step, value: unknown): Promise<Uint8Array> {
@@ -234,69 +293,65 @@ export class Steps {
       const stored = isUint8Array(value) ? Buffer.from(value).toString("base64") : value;
       result = encodeResult(stored, json(), MAX_STEP_BYTES).data;
     } catch (error) {
-      (error as Error).message += ` (in the step "${step.name}"; after a replay, its result is null)`;
+      (error as Error).message +=
+        ` (in the step "${step.name}", which has taken effect; to go on, replay from that step)`;
       await this.#complete(step, { error: storeError(error), resultLost: true });
       throw this.run.end(error);
     }
-    await this.#complete(step, { result });
+    await this.run.order.stored(step.overlap.concurrent, (endOrder) => this.#complete(step, { result, endOrder }));
     return result;
   }
 
-  /** Returns the step's result if the cluster has one. */
-  async #claim(step: Step, entry?: JournalEntry): Promise<Uint8Array | undefined> {
-    const { cluster, execution } = this.run.settings;
-    const request = { ...this.#requestOf(step), executionId: execution.id, keepWhileUnfinished: true };
+  /** Records the step's final error, and returns the error that the handler is to get. */
+  async #fail(step: Step, error: StoredError): Promise<Error> {
+    await this.run.order.stored(step.overlap.concurrent, (endOrder) => this.#complete(step, { error, endOrder }));
+    return this.#errorFor(step, error, step.overlap.concurrent, false);
+  }
+
+  async #claim(step: Step, entry?: JournalEntry): ReturnType<Cluster["claim"]> {
+    const { cluster, execution, hasDetailedJournals } = this.run.settings;
+    const call = this.#requestOf(step, { usesOwnKey: hasDetailedJournals });
     try {
-      const { claimed, completed, result } = await cluster.claim(request, execution.signal);
-      if (!claimed && !completed) throw new KeyBusy(request.key);
+      const request = { ...call, executionId: execution.id, keepWhileUnfinished: true };
+      const claim = await cluster.claim(request, execution.signal);
+      if (!claim.claimed && !claim.completed) throw new KeyBusy(call.key);
       this.run.journal.onRecorded(entry);
-      return completed ? result : undefined;
+      return claim;
     } catch (error) {
       throw this.run.end(outcomeOfRefusal(error));
     }
   }
 
-  async #work({ work }: Step): Promise<unknown> {
-    if (this.run.closed || this.run.settings.execution.draining.aborted) return within(this, work);
-    this.#earlier++;
-    try {
-      return await within(this, work);
-    } finally {
-      this.#earlier--;
-    }
-  }
-
-  async #fail(step: Step, original: unknown, isLastTry?: true): Promise<never> {
-    const { name, repeat, errors, overlap } = step;
-    const { execution } = this.run.settings;
-    const isSnooze = unwrapShutdown(original) instanceof Snooze;
-    this.run.unhandled.hasCallSnoozed ||= isSnooze;
-    if (this.run.ended || execution.signal.aborted || isSnooze) throw original;
-    const stored = storeError(original, { isLastTry });
-    await this.#complete(step, { error: stored });
-    this.#repeats.set(name, repeat + 1);
-    const error = rebuildError(stored, errors);
-    if (isError(original)) error.stack = original.stack;
-    this.run.unhandled.onStepFailed({ name, error, original, concurrent: overlap.concurrent, isLastTry });
-    throw error;
-  }
-
   /** A step is completed even if the handler was stopped, so that its work is not repeated. */
-  async #complete(step: Step, outcome: { result?: Uint8Array; error?: StoredError; resultLost?: true }): Promise<void> {
-    const { result, ...failure } = outcome;
+  async #complete(step: Step, { result, error, resultLost, ...details }: Completion): Promise<void> {
+    const { cluster, hasDetailedJournals, onAttemptsReset } = this.run.settings;
+    const fields = { error, resultLost, ...(hasDetailedJournals && details) };
     try {
-      await this.run.settings.cluster.complete({ ...this.#requestOf(step, failure), result });
-    } catch (error) {
-      throw this.run.end(error);
+      await cluster.complete({ ...this.#requestOf(step, fields), result });
+    } catch (refusal) {
+      throw this.run.end(refusal);
     }
-    if (!failure.error) this.run.settings.onAttemptsReset?.();
+    if (!error) onAttemptsReset?.();
   }
 
-  #requestOf({ name, repeat, overlap }: Step, failure = {}) {
-    const { id, job, idempotencyKey, token } = this.run.settings.execution;
-    const step = { executionId: id, repeat, ...overlap, ...failure };
-    return { namespace: job.namespace, key: `${idempotencyKey}/step/${name}`, token, step };
+  #requestOf({ name, repeat, overlap }: Step, fields: object) {
+    const { id, job, runIdempotencyKey, token } = this.run.settings.execution;
+    const step = { executionId: id, repeat, ...overlap, ...fields };
+    return { namespace: job.namespace, key: `${runIdempotencyKey}/step/${name}`, token, step };
   }
+}
+
+interface Completion {
+  result?: Uint8Array;
+  error?: StoredError;
+  resultLost?: true;
+  isRetried?: true;
+  endOrder?: number;
+}
+
+/** Returns the signal of the sleeps between the step's tries. */
+function pauseOf({ name }: Step): string {
+  return `${SLEEP_SIGNAL}/${name}`;
 }
 
 /** Counts promises until they settle. */

@@ -10,11 +10,19 @@ export interface StepFailure {
   name: string;
   /** What the handler got. */
   error: unknown;
-  /** What the step's function threw, if it was called in this run. */
-  original?: unknown;
+  /** Whether the journal has answered the call. */
+  isRemembered: boolean;
   concurrent: boolean;
   /** Whether the step has a retry policy, which allows no further try. */
   isLastTry?: boolean;
+  /** Whether that policy retries such errors, so that only a lack of tries has ended the step. */
+  isExhausted?: boolean;
+}
+
+/** The failure because of which a retry of the job could not help, or would add tries to a step (rule J15). */
+export interface Finality {
+  step: StepFailure;
+  isHandled: boolean;
 }
 
 export class Unhandled {
@@ -33,7 +41,7 @@ export class Unhandled {
 
   onStepFailed(failure: StepFailure): void {
     this.#steps.push({ ...failure, calls: this.#calls });
-    this.onFailed({ type: JournalEntryType.STEP, name: failure.name }, !("original" in failure));
+    this.onFailed({ type: JournalEntryType.STEP, name: failure.name }, failure.isRemembered);
   }
 
   /** Notes the error of a step or a wait. */
@@ -57,31 +65,26 @@ export class Unhandled {
     this.#children.push({ spawn, error, calls: this.#calls });
   }
 
-  /**
-   * Returns the steps and spawns to name when the handler has thrown this. `final` is a failure because of which the
-   * job must not be retried.
-   */
-  behind(thrown: unknown): { steps: string[]; spawns: number[]; final?: StepFailure } {
-    const sources = addWithCauses(new Set(), thrown);
-    const steps = this.#steps.filter(({ error }) => sources.has(error));
-    const spawns = this.#children.filter(({ error, calls }) => sources.has(error) && calls === this.#calls);
-    return {
-      steps: [...new Set(steps.filter(({ concurrent }) => concurrent).map(({ name }) => name))].slice(-MAX_NAMED),
-      spawns: [...new Set(spawns.map(({ spawn }) => spawn))].slice(-MAX_NAMED),
-      final: this.#finalAmong(steps),
-    };
-  }
-
-  /** `sources` are the failures that the handler's error comes from. */
-  #finalAmong(sources: (StepFailure & { calls: number })[]): StepFailure | undefined {
-    const isUnhandled = (step: (typeof sources)[number]) => "original" in step && step.calls === this.#calls;
-    const wouldRunAgain = (step: (typeof sources)[number]) => step.concurrent || isUnhandled(step);
-    const exhausted = sources.find((step) => step.isLastTry && wouldRunAgain(step));
-    if (exhausted) return exhausted;
+  /** Returns the steps and spawns to name when the handler has thrown this, and why the job must not be retried. */
+  behind(thrown: unknown): { steps: string[]; spawns: number[]; final?: Finality } {
+    const causes = addWithCauses(new Set(), thrown);
+    const sources = this.#steps.filter(({ error }) => causes.has(error));
+    const isLatest = ({ calls }: { calls: number }) => calls === this.#calls;
+    // Any call after a last try may have been its compensation, which a further try would overtake.
+    const open = this.#steps.filter((step) =>
+      step.concurrent && causes.has(step.error)
+        ? isLatest(step) || !step.isLastTry
+        : isLatest(step) && !step.isRemembered,
+    );
+    const spawns = this.#children.filter((child) => causes.has(child.error) && isLatest(child));
+    const exhausted = open.find(({ isLastTry }) => isLastTry);
     // A retry can end differently if it calls a failed step again, such as a compensation or a fallback.
-    if (sources.some(wouldRunAgain) || this.#steps.some((step) => isUnhandled(step) && !step.isLastTry))
-      return undefined;
-    return sources[0];
+    const step = exhausted ?? (open.length ? undefined : sources[0]);
+    return {
+      steps: [...new Set(open.filter(({ concurrent }) => concurrent).map(({ name }) => name))].slice(-MAX_NAMED),
+      spawns: [...new Set(spawns.map(({ spawn }) => spawn))].slice(-MAX_NAMED),
+      final: step && { step, isHandled: !exhausted },
+    };
   }
 }
 

@@ -5,6 +5,7 @@
 
 import { fromBinary } from "@bufbuild/protobuf";
 import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
+import { type RetryPolicy, RetryPolicySchema } from "../gen/raftsched/v1/job_pb.js";
 import {
   type JobKind,
   JobKindSchema,
@@ -19,6 +20,9 @@ const FIELDS = new Map(LeaseBatchSchema.fields.map(({ number, localName }) => [n
 const KIND = JobKindSchema.field;
 const { LengthDelimited, Varint } = WireType;
 
+/** The policy that was decoded last, with its bytes. Most kinds have the same. */
+let lastPolicy: { text: string; retry: RetryPolicy } | undefined;
+
 /** An execution's id as the key of a Map, which finds a small number much faster than a `bigint`. */
 export type IdKey = number | bigint;
 
@@ -28,7 +32,14 @@ export class Batch {
   /** The fields that are not columns. */
   readonly header: Pick<
     LeaseBatch,
-    "token" | "knownKinds" | "wantsReceipt" | "upstreams" | "progress" | "journalEntries" | "allowsLargeSteps"
+    | "token"
+    | "knownKinds"
+    | "wantsReceipt"
+    | "upstreams"
+    | "progress"
+    | "journalEntries"
+    | "allowsLargeSteps"
+    | "hasDetailedJournals"
   >;
   readonly upstreams: ReadonlyMap<bigint, Upstreams>;
   readonly #hasAnyEntries: boolean;
@@ -187,6 +198,13 @@ export class Batch {
       else if (field === KIND.unnamed.number) {
         const length = this.#varint();
         kind.unnamed = fromBinary(UnnamedLimitsSchema, this.encoded.subarray(this.#position, this.#position + length));
+        this.#position += length;
+      } else if (field === KIND.retry.number) {
+        const length = this.#varint();
+        const text = latin1.slice(this.#position - start, this.#position - start + length);
+        if (text !== lastPolicy?.text)
+          lastPolicy = { text, retry: fromBinary(RetryPolicySchema, Buffer.from(text, "latin1")) };
+        kind.retry = lastPolicy.retry;
         this.#position += length;
       } else {
         const length = this.#length(tag & 7);

@@ -1,6 +1,6 @@
 /** Enforces a task's limits on the jobs whose senders have named none of their own (rules W62 and W63). */
 
-import { type FailureReport, failureOf, PermanentError, Suspended } from "../failures.js";
+import { type FailureReport, failureOf, PermanentError, Suspended, withLastAttempt } from "../failures.js";
 import type { JobKind } from "../gen/raftsched/v1/worker_pb.js";
 
 /**
@@ -8,7 +8,6 @@ import type { JobKind } from "../gen/raftsched/v1/worker_pb.js";
  * time, and stops with its session.
  */
 const GRACE_MS = 1_000n;
-const MAX_BASES = 15;
 const CANNOT_WAIT =
   "cannot wait, because its task has atMostOnce and a handler starts again after each wait; unset atMostOnce, or " +
   "leave the wait to another job";
@@ -42,8 +41,14 @@ export function leftOpen(limits: TaskLimits, { unnamed, maxAttempts }: JobKind):
 }
 
 export function withLimits(job: JobKind, limits: TaskLimits): JobKind {
+  const retry = job.retry && {
+    ...job.retry,
+    maxAttempts: limits.maxAttempts || job.retry.maxAttempts,
+    nonRetryableErrors: [...job.retry.nonRetryableErrors, ...limits.nonRetryableErrors],
+  };
   return {
     ...job,
+    ...(retry && { retry }),
     maxAttempts: limits.maxAttempts || job.maxAttempts,
     runTimeoutMs: BigInt(limits.runTimeoutMs) || job.runTimeoutMs,
     atMostOnceGraceMs: limits.atMostOnce ? GRACE_MS : job.atMostOnceGraceMs,
@@ -63,5 +68,5 @@ export function enforce(limits: TaskLimits, report: FailureReport, attempt: numb
   const permanent = { ...failure, permanent: true, retryAfterMs: 0 };
   if ([errorClass, ...errorBases].some((name) => limits.nonRetryableErrors.includes(name))) return permanent;
   if (!limits.maxAttempts || attempt < limits.maxAttempts) return failure;
-  return { ...permanent, errorBases: [...errorBases.slice(0, MAX_BASES - 1), "raftsched.LastAttempt"] };
+  return { ...permanent, errorBases: withLastAttempt(errorBases) };
 }

@@ -33,12 +33,13 @@ export class Attempt implements AttemptState {
   readonly states: LeaseStates;
   /** Whether earlier runs have written to the journal. */
   readonly hasEntries: boolean;
+  readonly #hasDetailedJournals: boolean;
   progress?: ProgressReport;
   flow?: Flow;
   /** Has the output from its first text on. The runner sets it, and reuses it after the handler's end. */
   outputBuffer?: OutputBuffer;
   #writer?: OutputWriter;
-  #hasEnded = false;
+  hasEnded = false;
   /** Why the handler was first stopped. */
   stopped?: ExecutionStopped;
   /** The controllers are made at their first use, because one costs as much as the rest of a short execution. */
@@ -53,6 +54,7 @@ export class Attempt implements AttemptState {
     this.serial = firstSerial + index;
     this.states = states;
     this.hasEntries = batch.hasJournalEntries(index);
+    this.#hasDetailedJournals = batch.header.hasDetailedJournals;
     this.execution = new Execution(batch, index, owner.backend, this);
   }
 
@@ -78,6 +80,7 @@ export class Attempt implements AttemptState {
       execution: this.execution,
       cluster: backend,
       hasEntries: this.hasEntries,
+      hasDetailedJournals: this.#hasDetailedJournals,
       log: (text) => handlers.log("warn", text),
       onAttemptsReset: () => this.states.resetAttempts(this.index),
       onRetry: (text, { errorClass, error }) => {
@@ -97,13 +100,13 @@ export class Attempt implements AttemptState {
   }
 
   write(data: string | Uint8Array): void {
-    if (this.#hasEnded) return;
+    if (this.hasEnded) return;
     this.#writer ??= new OutputWriter((text) => this.owner.onOutput(this, text));
     this.#writer.write(data);
   }
 
   endOutput(): void {
-    this.#hasEnded = true;
+    this.hasEnded = true;
     this.#writer?.end();
   }
 

@@ -1,5 +1,6 @@
 /** Keeps dedup keys, steps, sleeps and patches in memory, as a cluster does for one attempt. */
 
+import { createHash } from "node:crypto";
 import { create } from "@bufbuild/protobuf";
 import { durationMs, type Timestamp, timestampFromMs, timestampMs, timestampNow } from "@bufbuild/protobuf/wkt";
 import { invalid } from "../errors.js";
@@ -12,6 +13,7 @@ import {
   type JournalEntry,
   JournalEntrySchema,
   JournalOutcome as Outcome,
+  SleepSchema,
   StepErrorSchema,
   JournalEntryType as Type,
   WaitOutcome,
@@ -54,10 +56,11 @@ export function testCluster(keys: Map<string, Uint8Array>, journal: JournalEntry
   }
 
   /** A sleep is over at once. Its entry's `deadline` shows how long it would have lasted. */
-  function sleep({ signal, repeat, timeout }: CheckWaitRequest) {
+  function sleep({ signal, repeat, timeout, sleep: own }: CheckWaitRequest) {
     if (atMostOnce) throw invalid("atMostOnce", "such a job cannot sleep, because its handler would start again");
     for (const entry of failed.splice(0)) entry.handled = true;
     const entry = entryOf({ type: Type.WAIT, signals: [signal], repeat });
+    entry.sleep ??= own && create(SleepSchema, own);
     const deadline = timestampFromMs(timestampMs(entry.startTime as Timestamp) + (timeout ? durationMs(timeout) : 0));
     Object.assign(entry, { outcome: Outcome.DONE, deadline, endTime: timestampFromMs(++lastEndMs) });
     return { outcome: WaitOutcome.DONE, entry };
@@ -77,14 +80,23 @@ export function testCluster(keys: Map<string, Uint8Array>, journal: JournalEntry
         for (const entry of failed.splice(0)) entry.handled = true;
         recordStep(key, step, value ? { outcome: Outcome.DONE, value } : { outcome: Outcome.PENDING });
       }
-      return { claimed: !value, completed: !!value, result: value ?? new Uint8Array() };
+      const stepKey = step?.usesOwnKey ? stepKeyOf(key) : "";
+      return { claimed: !value, completed: !!value, result: value ?? new Uint8Array(), stepKey, isSpared: false };
     },
     async complete({ key = "", result, step }) {
       const value = step?.resultLost ? Buffer.from("null") : Buffer.from(result ?? []);
       const error = step?.error && create(StepErrorSchema, step.error);
       const outcome = step?.resultLost ? Outcome.RESULT_LOST : error ? Outcome.FAILED : Outcome.DONE;
       if (outcome !== Outcome.FAILED) keys.set(key, value);
-      if (step) recordStep(key, step, { outcome, value, error });
+      if (step)
+        recordStep(key, step, { outcome, value, error, endOrder: step.endOrder ?? 0, handled: !!step.isRetried });
     },
   };
+}
+
+function stepKeyOf(claimedKey: string): string {
+  return claimedKey.replace(
+    /\/step\/.*/s,
+    (name) => `-${createHash("sha256").update(name).digest("hex").slice(0, 16)}`,
+  );
 }

@@ -111,7 +111,18 @@ function runOf(
     jobIds: [1n],
     scheduledForMs: [BigInt(options.scheduledFor?.getTime() ?? 0)],
     attempts: [options.attempt ?? 1],
-    kinds: [{ handler, namespace, queue, tenant, maxAttempts, contentType, atMostOnceGraceMs }],
+    kinds: [
+      {
+        handler,
+        namespace,
+        queue,
+        tenant,
+        maxAttempts,
+        contentType,
+        atMostOnceGraceMs,
+        retry: { ...withDefault(retry), maxAttempts },
+      },
+    ],
     upstreams: [{ executionId: 1n, executions: upstreams }],
     progress: options.lastProgress === undefined ? {} : { 1: { value: encode(options.lastProgress, json()).data } },
   });
@@ -126,14 +137,26 @@ function runOf(
       return decodeResult(decode, data, encoding);
     },
   };
-  const attempt = { ...attemptOf(options), openFlow: () => flow };
+  const attempt = {
+    ...attemptOf(options),
+    openFlow: () => flow,
+    get flow() {
+      return flow;
+    },
+  };
+  const log = (text: string) => (handlers ? handlers.log("warn", text) : process.emitWarning(text));
   const execution = new Execution(new Batch(toBinary(LeaseBatchSchema, batch)), 0, backend, attempt);
   const flow: Flow = new Flow({
     execution,
     cluster: backend,
     skipsPauses: true,
     hasEntries: !!options.journal?.length,
-    log: (text) => (handlers ? handlers.log("warn", text) : process.emitWarning(text)),
+    hasDetailedJournals: true,
+    log,
+    onRetry: (text, { errorClass }) =>
+      log(
+        `${text}; a test skips that pause. If the handler expects ${errorClass}, list it in retry.nonRetryableErrors`,
+      ),
   });
   return { execution, flow };
 }
