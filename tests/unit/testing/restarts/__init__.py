@@ -1,0 +1,1 @@
+"""Generated flows have the same effects wherever their worker restarts."""

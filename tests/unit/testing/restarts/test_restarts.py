@@ -1,0 +1,95 @@
+"""Runs each generated flow once without interruption, and once with a restart at every point."""
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from google.protobuf.message import Message
+
+from raftsched import JobState
+from raftsched.client.attempt.dedup import Calls
+from raftsched.client.flows import ordering
+from raftsched.client.flows.run import Run
+from raftsched.testing import LocalCluster
+from tests.unit.testing.restarts.plans import Action, Guarded, Planner, Send, Signal, Sleep, Step, Together
+from tests.unit.testing.restarts.trials import TRIES, Shop, Trial
+
+
+@pytest.fixture
+def shop(cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch) -> Shop:
+    """Kills a run at its trial's point: the run ends at once, and none of its further requests reaches the cluster."""
+    shop, ask, killed = Shop(), Run.ask, set()
+
+    def pass_point(run: Run) -> None:
+        trial = shop.trials[-1]
+        trial.points += 1
+        if trial.points == trial.restart_at or run in killed:
+            killed.add(run)
+            run.snooze(0, "the worker restarts")
+
+    async def ask_between_points(run: Run, calls: Calls, request: Message) -> Any:
+        pass_point(run)
+        response = await ask(run, calls, request)
+        pass_point(run)
+        return response
+
+    monkeypatch.setattr(Run, "ask", ask_between_points)
+    cluster.raise_errors = False
+    cluster.add_worker(shop.app)
+    return shop
+
+
+def each_action(actions: list[Action]) -> Iterator[Action]:
+    for action in actions:
+        yield action
+        yield from each_action(action.body) if isinstance(action, Guarded) else ()
+
+
+def run_trial(cluster: LocalCluster, shop: Shop, trial: Trial) -> tuple[JobState, dict[str, int]]:
+    """Returns the flow's final state, and those of its effects that do not depend on a race."""
+    shop.trials.append(trial)
+    sent = shop.flow.send(len(shop.trials) - 1)
+    ran = cluster.advance(30)
+    for action in each_action(trial.plan):
+        if isinstance(action, Signal) and action.arrives and sent.state() is JobState.ACTIVE:
+            sent.signal(action.name, action.name)
+    ran += cluster.advance(86_400)
+    errors = [one.error for one in ran if one.handler == "flow" and one.error is not None]
+    trial.faults += [repr(error) for error in errors if not is_planned(error)]
+    trial.faults += [
+        f"{name} has had {n} tries" for name, n in trial.tries.items() if n > TRIES + bool(trial.restart_at)
+    ]
+    # Like any code outside of a step, a loose send may be repeated after a crash.
+    loose = {one.name for one in each_action(trial.plan) if isinstance(one, Send) and one.way == "loose"}
+    for name, count in trial.effects.items():
+        if count > 1 + (name in loose and bool(trial.restart_at)):
+            trial.faults.append(f"{name} has taken effect {count} times")
+    return sent.state(), sorted(trial.effects.keys() - trial.racing)
+
+
+def is_planned(error: BaseException) -> bool:
+    names = ("Declined", "ConnectionError", "ChildFailed", "WaitTimeout", "ExceptionGroup")
+    return type(error).__name__ in names or "outside of a step" in str(error)
+
+
+def faults_of(cluster: LocalCluster, shop: Shop, plan: list[Action]) -> Iterator[str]:
+    expected = run_trial(cluster, shop, whole := Trial(plan, None))
+    yield from whole.faults
+    for point in range(1, whole.points + 1):
+        if (outcome := run_trial(cluster, shop, trial := Trial(plan, point))) != expected:
+            trial.faults.append(f"the outcome is {outcome}, and not {expected}")
+        yield from (f"after a restart at the point {point}, {fault}" for fault in trial.faults)
+
+
+@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(n, marks=pytest.mark.suite("long")) for n in range(2, 20))])
+def test_a_restart_at_any_point_changes_no_effect(cluster: LocalCluster, shop: Shop, seed: int) -> None:
+    plan = Planner(seed).plan()
+    assert next(faults_of(cluster, shop, plan), None) is None, plan
+
+
+def test_a_later_run_with_another_winner_is_noticed(
+    cluster: LocalCluster, shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ordering, "_in_order", lambda _entries: [])
+    race = Together("race", [[Step("north", "flaky")], [Step("south", "works")]], Step("book", "works"))
+    assert "an earlier effect has followed" in next(faults_of(cluster, shop, [race, Sleep(""), Step("pay", "works")]))
