@@ -37,8 +37,7 @@ class Turn:
     number: int = 0
     # For a remembered outcome whose step this run has not called yet: how long to wait for that. Otherwise None.
     patience_s: float | None = None
-    # `Order.handed` when the step's outcome became known in this run.
-    handed_before: int = 0
+    is_remembered: bool = False
     is_over: bool = False
     # Resolved when all earlier turns are over.
     is_due: futures.Future[None] = field(default_factory=futures.Future)
@@ -51,8 +50,8 @@ class Order:
     """
 
     def __init__(self, entries: Sequence[JournalEntry] = ()) -> None:
-        # The number of turns that their steps have ended.
-        self.handed = 0
+        # The number of outcomes that were handed over within the last `_REACTION_ITERATIONS`.
+        self._recent = 0
         self._lock = threading.Lock()
         self._highest = max((entry.end_order for entry in entries), default=0)
         # The remembered turns whose steps this run has not called.
@@ -63,10 +62,20 @@ class Order:
         for entry in _in_order(entries):
             active_ms = max(ended_ms, entries[max(entry.position - 1, 0)].start_time.ToMilliseconds())
             idle_s = min(max(entry.start_time.ToMilliseconds() - active_ms, 0) / 1000, _LONGEST_IDLE_S)
-            self._uncalled[Identity.of(entry)] = Turn(patience_s=_PATIENCE_S + idle_s)
+            self._uncalled[Identity.of(entry)] = Turn(patience_s=_PATIENCE_S + idle_s, is_remembered=True)
             ended_ms = _end_ms(entry)
         self._queue = deque(self._uncalled.values())
         self._advance()
+
+    @property
+    def is_reacting(self) -> bool:
+        """Whether an async handler has just got an outcome, so that a cancellation now is its reaction to that."""
+        return self._recent > 0
+
+    @property
+    def awaits_calls(self) -> bool:
+        """Whether the journal has outcomes of steps that this run has yet to call."""
+        return bool(self._uncalled)
 
     def new_turn(self) -> Turn:
         """Queues an outcome that is about to be stored. The caller must `end` the turn."""
@@ -94,26 +103,35 @@ class Order:
                     self._advance()
         if is_concurrent or is_behind:
             await _let_react(calls)
+            if not isinstance(calls, BlockingCalls):
+                self._recent += 1
+                self._count_down(_REACTION_ITERATIONS)
 
     def end(self, turn: Turn) -> None:
         """Lets the next outcome follow. Call it when the handler gets this one, or never will."""
         with self._lock:
             turn.is_over = True
-            self.handed += 1
             self._called.pop(turn).set_result(None)
             self._advance()
 
-    async def catch_up(self, calls: Calls) -> None:
+    async def catch_up(self, calls: Calls, *, only_remembered: bool = False) -> None:
         """Waits for the outcomes that are known, but not handed over. It precedes a call that ran beside no step."""
         while True:
             with self._lock:
-                if (ended := next(reversed(self._called.values()), None)) is None:
+                ends = (end for turn, end in reversed(self._called.items()) if turn.is_remembered or not only_remembered)
+                if (ended := next(ends, None)) is None:
                     return
             await _is_done(calls, ended, None)
             await _let_react(calls)
 
+    def _count_down(self, iterations: int) -> None:
+        if iterations:
+            asyncio.get_running_loop().call_soon(self._count_down, iterations - 1)
+        else:
+            self._recent -= 1
+
     def _call(self, turn: Turn) -> Turn:
-        turn.patience_s, turn.handed_before = None, self.handed
+        turn.patience_s = None
         self._called[turn] = futures.Future()
         return turn
 
