@@ -88,6 +88,8 @@ class Context:
     on_stop: Callable[[], object] | None = None
     # Internal to the worker: the run's steps, spawns and waits, created on first use.
     family: "Family | None" = None
+    # A job that the handler has sent before it had a family; see `note_send`.
+    _loose_send = ""
     # Internal to the worker: the attempt's output and progress, created on first use.
     notes: Notes | None = None
     # Internal to the worker: the attempt's isolation scope and current scope in Sentry; see worker/sentry.py.
@@ -343,27 +345,28 @@ class Context:
         """The awaitable form of `wait_any`."""
         return await self._family().wait_any(self._calls, timeout, signals)
 
-    def sleep(self, duration: timedelta | float) -> None:
+    def sleep(self, duration: timedelta | float, *, name: str = "") -> None:
         """Pauses the execution for a timedelta or a number of seconds, of up to a year. It holds no slot meanwhile.
 
         A sleep is a wait, so **the code before it runs again**; see `wait`. Its end is fixed by the first run that
-        reaches it. A duration of zero or less returns at once. Raises InvalidField.
+        reaches it. A duration of zero or less returns at once. A `name` lets later runs tell this sleep from one that
+        a deployment has added. Raises InvalidField.
         """
         calls = BlockingCalls(self._calls)
-        calls.wait(self._family().sleep(calls, duration))
+        calls.wait(self._family().sleep(calls, duration, name))
 
-    async def asleep(self, duration: timedelta | float) -> None:
+    async def asleep(self, duration: timedelta | float, *, name: str = "") -> None:
         """The awaitable form of `sleep`."""
-        await self._family().sleep(self._calls, duration)
+        await self._family().sleep(self._calls, duration, name)
 
-    def sleep_until(self, time: datetime) -> None:
+    def sleep_until(self, time: datetime, *, name: str = "") -> None:
         """Works like `sleep`, until a time with a time zone. A time that has passed returns at once."""
         calls = BlockingCalls(self._calls)
-        calls.wait(self._family().sleep_until(calls, time))
+        calls.wait(self._family().sleep_until(calls, time, name))
 
-    async def asleep_until(self, time: datetime) -> None:
+    async def asleep_until(self, time: datetime, *, name: str = "") -> None:
         """The awaitable form of `sleep_until`."""
-        await self._family().sleep_until(self._calls, time)
+        await self._family().sleep_until(self._calls, time, name)
 
     def patched(self, name: str) -> bool:
         """Says whether this execution takes the new branch of a change to the handler's code.
@@ -448,7 +451,13 @@ class Context:
         return self.family or vars(self).setdefault(
             "family",
             Family(
-                Run(self._calls, self.open_notes(), execution_id=self.execution_id, token=self.token),
+                Run(
+                    self._calls,
+                    self.open_notes(),
+                    execution_id=self.execution_id,
+                    token=self.token,
+                    loose_send=self._loose_send,
+                ),
                 self._block,
                 self._index,
                 namespace=self.namespace,
@@ -456,6 +465,13 @@ class Context:
                 stopped=partial(_stop_of, weakref.ref(self)),
             ),
         )
+
+    def note_send(self, handler: str) -> None:
+        """Internal to the SDK: precedes a send without a request id. Raises if a later run would repeat it."""
+        if self.family is None:
+            self._loose_send = handler
+        else:
+            self.family.run.note_send(handler)
 
     async def begin_run(self) -> None:
         """Internal to the worker: reads the journal, if it has entries. Call it before the handler."""

@@ -10,6 +10,7 @@ from django.apps import apps
 from django.core import checks
 from django.utils import timezone
 
+from raftsched.client.attempt import current
 from raftsched.client.errors import (
     ExecutionNotFound,
     InvalidField,
@@ -130,6 +131,7 @@ class RaftschedBackend(BaseTaskBackend):
         spec = job_spec(result)
         # Building the message validates it, so that an invalid setting fails here and not after the commit.
         job_message(spec, app.namespace)
+        current.note_send(spec.handler, None)
         # The request id keeps its full time, because `get_result` finds a removed job by it.
         return result, Outgoing([spec], job_name(result.id), app)
 

@@ -23,6 +23,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, NamedTuple, Protocol
 
+from raftsched.client.attempt import current
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import checked_request_id, require
@@ -145,6 +146,8 @@ def new_rows(specs: Sequence[JobSpec], namespace: str, request_id: str | None) -
 
     Raises InvalidField for an invalid job, so that the application learns of it while it can still roll back.
     """
+    if specs:
+        current.note_send(specs[0].handler, request_id)
     key = checked_request_id(request_id)
     keys = [row_request_id(key, position, len(specs)) for position in range(len(specs))]
     if keys and len(keys[-1]) > REQUEST_ID_MAX_LENGTH:

@@ -260,10 +260,13 @@ def test_other_sends_are_made_once(cluster: LocalCluster, start: Start, send: An
     def flow(ctx: Context) -> None:
         ctx.step("in a step", send)
         send("with an id")
+        with ctx.dedup() as once:
+            if not once.done:
+                send()
         try:
             ctx.sleep(60)
         finally:
             send()
         ctx.step("charge", charge)
 
-    assert (start(flow)(HOUR).state, len(cluster.jobs("receipt")), errors) == ("SUCCEEDED", 3, [])
+    assert (start(flow)(HOUR).state, len(cluster.jobs("receipt")), errors) == ("SUCCEEDED", 4, [])

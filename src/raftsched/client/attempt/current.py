@@ -13,6 +13,8 @@ class Host(Protocol):
 
 
 running: ContextVar[Any] = ContextVar("raftsched_execution", default=None)
+# Whether the caller is in a `dedup` block whose key it has claimed.
+in_dedup: ContextVar[bool] = ContextVar("raftsched_in_dedup", default=False)
 # Any thread may add to this set or copy it, which a WeakSet does not allow.
 _hosts: set[ref[Host]] = set()
 
@@ -20,6 +22,12 @@ _hosts: set[ref[Host]] = set()
 def add_host(host: Host) -> None:
     """Registers a host for as long as it exists."""
     _hosts.add(ref(host, _hosts.discard))
+
+
+def note_send(handler: str, request_id: str | None) -> None:
+    """Precedes every creation of a job or a run. Raises if a flow would repeat it; see `Run.note_send`."""
+    if request_id is None and (context := running.get()) is not None and not in_dedup.get():
+        context.note_send(handler)
 
 
 def run_of(handler: str) -> int | None:

@@ -11,6 +11,7 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar, cast
 
+from raftsched.client.attempt.current import in_dedup
 from raftsched.client.calls.key_calls import KeyCalls
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.results import encode_result
@@ -154,6 +155,7 @@ class Dedup:
         self._token = token
         self._keep = keep
         self._keep_while_unfinished = keep_while_unfinished
+        self._is_in_another = in_dedup.get()
 
     async def __aenter__(self) -> Self:
         return self._entered(await self._claim())
@@ -161,6 +163,7 @@ class Dedup:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        in_dedup.set(self._is_in_another)
         if error is None and not self.done:
             try:
                 await self._complete()
@@ -177,6 +180,7 @@ class Dedup:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        in_dedup.set(self._is_in_another)
         if error is None and not self.done:
             self._calls.wait(self._complete())
 
@@ -185,6 +189,8 @@ class Dedup:
             self.done, self.result = True, claim.result
         elif not claim.claimed:
             raise KeyBusy(self.key)
+        else:
+            in_dedup.set(True)
         return self
 
     async def _claim(self) -> KeyClaim:

@@ -127,12 +127,12 @@ class Family:
         entry = await self._wait(calls, limit, False, signals)
         return entry.signal or signals[0], _signal_value(entry)
 
-    async def sleep(self, calls: Calls, duration: timedelta | float, name: str = "") -> None:
+    async def sleep(self, calls: Calls, duration: timedelta | float, name: str) -> None:
         with checking():
             length = sleeps.length_of(duration)
         await self._sleeps.sleep(calls, length, name, is_until=False)
 
-    async def sleep_until(self, calls: Calls, end: datetime, name: str = "") -> None:
+    async def sleep_until(self, calls: Calls, end: datetime, name: str) -> None:
         with checking():
             length = sleeps.length_until(end)
         await self._sleeps.sleep(calls, length, name, is_until=True)

@@ -9,6 +9,7 @@ from time import monotonic
 from types import TracebackType
 from typing import Any, NamedTuple, Self
 
+from raftsched.client.attempt import current
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import RaftschedError
 from raftsched.client.messages import convert
@@ -116,6 +117,7 @@ class CreateCalls(ClientPart):
         """Registers the job that `spec` defines, like `create`."""
         with within("job"):
             job = convert.job_message(spec, self.namespace)
+        current.note_send(spec.handler, request_id)
         request = job_pb2.CreateJobRequest(job=job, request_id=self._request_id(request_id))
         response = await create_or_repeat(self, self._create, request, [retry_source_of(spec.payload)])
         request_ids.succeeded(request.request_id)
@@ -201,6 +203,7 @@ class BatchSender:
         """Waits for the previous batch, and starts this one. Without an event loop, it also waits for this one."""
         await self.wait()
         if batch.jobs:
+            current.note_send(batch.jobs[0].handler, self._key if self._may_be_repeat else None)
             batch.request_id = f"{self._key}/{self._batches}"
             self._batches += 1
             if blocking.is_active():

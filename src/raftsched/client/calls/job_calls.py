@@ -4,6 +4,7 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
+from raftsched.client.attempt import current
 from raftsched.client.calls.part import Change, ClientPart
 from raftsched.client.messages import convert
 from raftsched.client.messages.decoding import from_message
@@ -155,6 +156,7 @@ class JobCalls(ClientPart):
         )
         if payload is not None:
             request.payload, request.derived_content_type = encode_payload(payload)
+        current.note_send(f"a run of the job {job_id}", request_id)
         response = await self._change_job(job_id, lambda stubs: stubs.jobs.TriggerJob, request)
         return from_message(Triggered, response)
 

@@ -5,6 +5,7 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
+from raftsched.client.attempt import current
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import ExecutionNotFound
 from raftsched.client.messages import convert, removed
@@ -46,6 +47,7 @@ class WorkflowCalls(ClientPart):
             nodes=[_node(number, node, self.namespace) for number, node in enumerate(nodes)],
             request_id=self._request_id(request_id),
         )
+        current.note_send("a workflow", request_id)
         response = await create_or_repeat(
             self,
             partial(self._mutate, lambda stubs: stubs.workflows.CreateWorkflow),
@@ -175,6 +177,7 @@ class WorkflowCalls(ClientPart):
             ignore_overlap=ignore_overlap,
             request_id=self._request_id(request_id),
         )
+        current.note_send(f"a run of the workflow {workflow}", request_id)
         response = await self._mutate(lambda stubs: stubs.workflows.TriggerWorkflow, request)
         return time_value(response.scheduled_for)
 

@@ -118,7 +118,9 @@ class Order:
         """Waits for the outcomes that are known, but not handed over. It precedes a call that ran beside no step."""
         while True:
             with self._lock:
-                ends = (end for turn, end in reversed(self._called.items()) if turn.is_remembered or not only_remembered)
+                ends = (
+                    end for turn, end in reversed(self._called.items()) if turn.is_remembered or not only_remembered
+                )
                 if (ended := next(ends, None)) is None:
                     return
             await _is_done(calls, ended, None)

@@ -97,7 +97,7 @@ class Run:
     would abandon the other operation halfway. For the same reason, no step begins while another `is_pausing`.
     """
 
-    def __init__(self, calls: Calls, notes: Notes, *, execution_id: int, token: int) -> None:
+    def __init__(self, calls: Calls, notes: Notes, *, execution_id: int, token: int, loose_send: str = "") -> None:
         self.calls = calls
         self.notes = notes
         self.lease: dict[str, Any] = {"execution_id": execution_id, "token": token}
@@ -105,7 +105,7 @@ class Run:
         # Whether the handler has declared that it ends early.
         self.ends_early = False
         # The task or handler of a loose send that this run has made (J17); empty if there is none.
-        self.loose_send = ""
+        self.loose_send = loose_send
         # By key, the errors that the iterables of spawns have raised. The journal lacks them, so a later run would not
         # take the branch that catches one. Any new call but that spawn therefore ends the run with the error.
         self.spawn_errors: dict[str, Exception] = {}

@@ -18,8 +18,9 @@ from google.protobuf.message import Message
 
 from raftsched.client.attempt.dedup import BlockingCalls, Calls, KeyBusy
 from raftsched.client.attempt.draining import Draining
-from raftsched.client.flows import sleeps, transactions
+from raftsched.client.flows import sleeps, timeouts, transactions
 from raftsched.client.flows.journal import STEP, Identity
+from raftsched.client.flows.ordering import Turn
 from raftsched.client.flows.run import Operation, Run, check_name, checking, in_step, step_key
 from raftsched.client.flows.step_errors import (
     INTERRUPTED,
@@ -65,7 +66,6 @@ class Steps:
         self.run = run
         self.block = block
         self._settings = block.settings_of(index)
-        # Such a run continues during a drain, because a snooze would fail its attempt.
         self.starts_once = self._settings.at_most_once_grace_ms > 0
         self.namespace = namespace
         self.idempotency_key = idempotency_key
@@ -74,6 +74,11 @@ class Steps:
         self.repeats: Counter[str] = Counter()
         # For a test cluster: the first error that the job's policy has kept from the handler.
         self.retried_error: BaseException | None = None
+
+    @property
+    def must_stay(self) -> bool:
+        """Whether the run continues during pauses and drains. A snooze would fail its attempt, or repeat a send."""
+        return self.starts_once or bool(self.run.loose_send)
 
     @cached_property
     def job_policy(self) -> StepPolicy | None:
@@ -85,6 +90,9 @@ class Steps:
         with checking():
             codec = StepCodec(function.func, max_bytes=MAX_STEP_RESULT_BYTES)
         await self.run.admit(calls)
+        first = self.run.journal.find(Identity(STEP, name, self.repeats[name]))
+        if first is None or not first.concurrent:
+            await self.run.order.catch_up(calls, only_remembered=True)
         with self.run.operation("step", name) as operation:
             await self.run.wait_for_pauses(calls)
             if operation.is_nested:
@@ -120,14 +128,28 @@ class _Step:
         self._began_s = sleeps.now_s()
         # A cancellation that is delayed until the journal has it.
         self._cancellation: asyncio.CancelledError | None = None
+        # Whether that is the handler's reaction to another step's outcome, which later runs then repeat.
+        self._is_overtaken = False
+        # Whether the handler has put a timeout around the step, which a suspension would drop.
+        self._is_in_timeout = False
+        # The place of the step's outcome among those of concurrent steps (J18).
+        self._turn: Turn | None = None
 
     async def result(self, function: Callable[[], Any], codec: StepCodec) -> bytes:
         """Returns the step's encoded result, or raises its error."""
+        try:
+            return await self._outcome(function, codec)
+        finally:
+            if self._turn is not None:
+                self._run.order.end(self._turn)
+
+    async def _outcome(self, function: Callable[[], Any], codec: StepCodec) -> bytes:
         while True:
             if (entry := await self._look_up()) is None:
                 claim = await self._claim()
                 outcome = claim.result if claim.completed else await self._perform(function, codec, claim)
                 if isinstance(outcome, bytes):
+                    await self._await_turn()
                     return self._unless_cancelled(outcome)
                 await self._pause(outcome, is_in_place=not self._operation.is_pausing)
             elif (pause_ms := stored_pause_ms(entry.error)) is not None:
@@ -144,6 +166,27 @@ class _Step:
             self._operation.is_concurrent = True
         return await self._run.look_up(self._calls, self._identity)
 
+    async def _await_turn(self) -> None:
+        """Waits until the handler may get the stored outcome. Raises only a cancellation that later runs get too."""
+        run, operation = self._run, self._operation
+        if self._turn is None:
+            return None
+        if run.order.awaits_calls:
+            # Those calls must not wait for this step.
+            run.idle(operation)
+        while not self._is_overtaken:
+            try:
+                return await run.order.wait(self._calls, self._turn, is_concurrent=operation.is_concurrent)
+            except asyncio.CancelledError as cancellation:
+                if self._is_over or run.is_closed:
+                    raise
+                self._delay(cancellation)
+        raise self._cancellation or asyncio.CancelledError
+
+    def _delay(self, cancellation: asyncio.CancelledError) -> None:
+        self._cancellation, self._is_overtaken = cancellation, self._run.order.is_reacting
+        self._operation.has_failed = True
+
     def _unless_cancelled(self, stored: bytes) -> bytes:
         if self._cancellation is not None:
             if self._steps.stopped() is None:
@@ -153,12 +196,17 @@ class _Step:
         return stored
 
     async def _remembered(self, entry: child_pb2.JournalEntry) -> bytes:
+        self._turn = self._run.order.remembered_turn(self._identity)
         if entry.outcome == child_pb2.JOURNAL_OUTCOME_DONE:
+            await self._await_turn()
             return entry.value
         if entry.outcome == child_pb2.JOURNAL_OUTCOME_RESULT_LOST:
             self._end_without_result(entry.error)
         try:
+            await self._await_turn()
             if entry.error.details == INTERRUPTED and not isinstance(self._calls, BlockingCalls):
+                if self._cancellation is not None:
+                    raise self._cancellation
                 for _ in range(_CANCEL_ITERATIONS):
                     await asyncio.sleep(0)
             raise rebuilt_error(entry.error)
@@ -170,7 +218,7 @@ class _Step:
     async def _claim(self) -> dedup_pb2.ClaimResponse:
         run = self._run
         self._refuse_after_stop()
-        if self._steps.block.draining and not (self._steps.starts_once or self._is_giving_up):
+        if self._steps.block.draining and not (self._steps.must_stay or self._is_giving_up):
             await self._hand_over()
         self._operation.has_begun = True
         fields = self._fields(uses_own_key=self._steps.block.batch.has_detailed_journals)
@@ -211,6 +259,7 @@ class _Step:
                 if policy is None or not isinstance(error, Exception) or self._is_over:
                     await self._record_error(error, is_last_try=False)
                     raise
+                await self._look_for_timeout()
                 if (report := report_of(error)).snooze:
                     snooze = await self._snooze(report)
                 elif (pause := await self._retry(error, report, policy, is_spared=claim.is_spared)) is not None:
@@ -224,10 +273,16 @@ class _Step:
                 step_key.reset(outer_key)
                 in_step.reset(outside)
 
+    async def _look_for_timeout(self) -> None:
+        try:
+            self._is_in_timeout = await timeouts.is_in_timeout(self._calls)
+        except asyncio.CancelledError as cancellation:
+            self._delay(cancellation)
+
     @property
     def _may_suspend(self) -> bool:
         """False if the step pauses in place even when it runs alone."""
-        return not self._steps.starts_once
+        return not (self._steps.must_stay or self._is_in_timeout)
 
     @property
     def _is_giving_up(self) -> bool:
@@ -293,6 +348,7 @@ class _Step:
         if journal.find(sleeps.pause_after(self._identity)) is not None:
             await self._pause(pause_ms * _MS, is_in_place=False)
         elif journal.find(self._identity._replace(repeat=self._identity.repeat + 1)) is None:
+            await self._look_for_timeout()
             await self._pause(
                 left, is_in_place=not (self._may_suspend and self._run.begin_pause_if_alone(self._operation))
             )
@@ -322,7 +378,7 @@ class _Step:
 
     async def _pause_in_place(self, length: timedelta) -> None:
         """Waits without giving up the slot. A stop, a drain, the handler's end or rule J19 ends the wait."""
-        draining = Draining() if self._steps.starts_once else self._steps.block.draining
+        draining = Draining() if self._steps.must_stay else self._steps.block.draining
         left_s = length.total_seconds()
         if sleeps.is_clock_simulated():
             self._began_s, left_s = self._began_s - left_s, 0
@@ -357,7 +413,7 @@ class _Step:
             lost = stored_error(error)
             await self._complete(writes, self._completion(b"null", error=lost, result_lost=True))
             self._end_without_result(lost)
-        await self._complete(writes, self._completion(stored))
+        await self._complete(writes, self._last_completion(stored))
         return stored
 
     async def _complete(self, writes: transactions.Writes, request: dedup_pb2.CompleteRequest) -> None:
@@ -381,10 +437,15 @@ class _Step:
         if not self._is_over:
             self._operation.has_failed = True
             stored = stored_error(error, is_last_try=is_last_try)
-            await self._ask(self._completion(b"", error=stored))
-            self._count_failure(
-                error, is_concurrent=self._operation.is_concurrent, is_remembered=False, is_last_try=is_last_try
-            )
+            await self._ask(self._last_completion(b"", error=stored))
+            is_concurrent = self._operation.is_concurrent
+            try:
+                await self._await_turn()
+            except asyncio.CancelledError as cancellation:
+                error = cancellation
+                raise
+            finally:
+                self._count_failure(error, is_concurrent=is_concurrent, is_remembered=False, is_last_try=is_last_try)
 
     def _count_failure(
         self, error: BaseException, *, is_concurrent: bool, is_remembered: bool, is_last_try: bool
@@ -402,6 +463,12 @@ class _Step:
     def _end_without_result(self, why: child_pb2.StepError) -> NoReturn:
         text = f"{self._identity} has taken effect, but its result is lost: {why.message}"
         self._run.end(PlainFailure(text, permanent=True))
+
+    def _last_completion(self, result: bytes, **outcome: Any) -> dedup_pb2.CompleteRequest:
+        """Returns the completion with the outcome that the handler gets, and takes a turn for that."""
+        self._turn = self._run.order.new_turn()
+        is_numbered = self._operation.is_concurrent and self._steps.block.batch.has_detailed_journals
+        return self._completion(result, end_order=self._turn.number if is_numbered else 0, **outcome)
 
     def _completion(self, result: bytes, **outcome: Any) -> dedup_pb2.CompleteRequest:
         return dedup_pb2.CompleteRequest(**self._fields(**outcome), token=self._run.lease["token"], result=result)
@@ -440,5 +507,5 @@ class _Step:
                 if may_give_up and self._steps.stopped() is not None:
                     asking.cancel()
                     raise
-                self._cancellation, self._operation.has_failed = cancellation, True
+                self._delay(cancellation)
         return asking.result()

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
 
+from raftsched.client.attempt import current
 from raftsched.client.calls.child_calls import signal_request
 from raftsched.client.calls.waiting import wait_encoded_result
 from raftsched.client.errors import InvalidField
@@ -442,6 +443,8 @@ def _outgoing(
         # Silently ignoring a call's own request_id or sender could duplicate jobs, or bypass an outbox.
         if call.request_id not in (None, request_id) or call.task._sender not in (None, sender):
             raise InvalidField("give request_id and sender to send_many, for all calls", field=f"calls[{index}]")
+    if calls:
+        current.note_send(calls[0].task.name, request_id)
     generated = origin._releasable_id(sender) if request_id is None and calls else None
     outgoing = Outgoing([call.spec for call in calls], generated or checked_request_id(request_id), origin)
     return outgoing, [Sent(call.task, outgoing, index) for index, call in enumerate(calls)]
