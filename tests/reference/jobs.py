@@ -137,6 +137,13 @@ class Family:
     shown: set["Job"] = field(default_factory=set)
     handled: set["Job"] = field(default_factory=set)
     signals: dict[str, bytes] = field(default_factory=dict)
+    # The payload for which each signal was sent, and the signals that waits have returned.
+    sent_for: dict[str, str] = field(default_factory=dict)
+    received: set[str] = field(default_factory=set)
+    # By step: whether it has a key of its own, which is None after a renewal, and the number of renewals.
+    step_keys: dict[object, tuple[bool | None, int]] = field(default_factory=dict)
+    # The key that the cluster has given for each step and number of renewals.
+    seen_keys: dict[tuple[str, int], str] = field(default_factory=dict)
     # Whether the cluster may have put a warning of its own into the journal.
     may_be_warned: bool = False
     # The handler's side: its newest upload for each key, and the timeout that it gives each wait.
@@ -270,6 +277,25 @@ class Execution:
         return self.family.signals if self.job.recurs or self.is_triggered else self.job.signals
 
     @property
+    def sent_for(self) -> dict[str, str]:
+        return self.family.sent_for if self.job.recurs or self.is_triggered else self.job.sent_for
+
+    @property
+    def next_payload(self) -> str:
+        """The payload that its replay would get."""
+        return self.payload if self.has_own_payload else self.job.spec.payload
+
+    @property
+    def has_new_payload(self) -> bool:
+        return bool(self.family.journal) and self.next_payload != self.payload
+
+    def needs_choice(self, *, keep_journal: bool = False, afresh: bool = False, **_others: bool) -> bool:
+        """Whether its journal rules out a replay with these options."""
+        has_lost = any(entry.outcome == "RESULT_LOST" for entry in self.family.journal.values())
+        is_outdated = self.has_new_payload and (bool(self.family.received) or not keep_journal)
+        return not afresh and (has_lost or is_outdated)
+
+    @property
     def visible_signals(self) -> dict[str, bytes]:
         shared = {} if self.strict or not self.family.journal else self.job.shared_signals
         fitting = {name: value for name, (value, payload) in shared.items() if payload == self.payload}
@@ -340,6 +366,7 @@ class Job:
     # The execution that has spawned it, or that execution's replay.
     parent: Execution | None = None
     signals: dict[str, bytes] = field(default_factory=dict)
+    sent_for: dict[str, str] = field(default_factory=dict)
     # The value of each signal to any run of a one-off, with that run's payload.
     shared_signals: dict[str, tuple[bytes, str]] = field(default_factory=dict)
     # The ended parents in its trees whose unfinished children count against its overlap policy.

@@ -21,6 +21,16 @@ class Journals(Deployments):
         entry = execution.family.journal["STEP", name, repeat] = Entry("PENDING", execution.run)
         return entry
 
+    def step_key(self, execution: Execution, name: str, *, wants_own: bool) -> tuple[bool, int]:
+        """Returns whether the step's next try has a key of its own, and how often replays have renewed its key."""
+        is_own, renewals = execution.family.step_keys.get(name, (None, 0))
+        return wants_own if is_own is None else is_own, renewals
+
+    def _renew_keys(self, family: Family, start: int) -> None:
+        for (kind, name, _), entry in [*family.journal.items()][start:]:
+            if kind == "STEP" and entry.outcome == "DONE":
+                family.step_keys[name] = None, family.step_keys[name][1] + 1
+
     def end_step(self, execution: Execution, entry: Entry, outcome: str, value: bytes, *, is_retried: bool) -> None:
         entry.outcome, entry.is_handled = outcome, is_retried
         if is_retried or outcome == "DONE":
@@ -91,12 +101,26 @@ class Journals(Deployments):
             return None
         handled = [spawn for entry in entries[start:] if entry.is_handled for spawn in entry.failed_spawns]
         is_divided = any(entry in entries[:start] for spawn in handled for entry in spawn.seen_failing_by)
-        return None if is_divided else start
+        keeps_lost = any(entry.outcome == "RESULT_LOST" for entry in entries[:start])
+        kept_signals = execution.family.received - {entry.signal for entry in entries[start:]}
+        return None if is_divided or keeps_lost or (execution.has_new_payload and kept_signals) else start
+
+    def _forget_signals(self, execution: Execution, start: int | None) -> None:
+        """Forgets the signals of the waits from this position on, and those that were sent for the old payload."""
+        family, job = execution.family, execution.job
+        entries = [] if start is None else [*family.journal.values()][start:]
+        returned = {entry.signal for entry in entries}
+        family.received -= returned
+        for name, value in [*execution.signals.items()]:
+            if name in returned or (execution.has_new_payload and execution.sent_for[name] != execution.next_payload):
+                del execution.signals[name]
+                is_of_other_run = execution.is_triggered and name in job.signals
+                if job.shared_signals.get(name) == (value, execution.sent_for[name]) and not is_of_other_run:
+                    del job.shared_signals[name]
 
     def _forget_from(self, execution: Execution, start: int) -> None:
-        """Forgets the journal from this position on, and the signal which the wait at that position has returned."""
-        family, shared = execution.family, execution.job.shared_signals
-        first, *_ = forgotten = [family.journal.pop(call) for call in [*family.journal][start:]]
+        family = execution.family
+        forgotten = [family.journal.pop(call) for call in [*family.journal][start:]]
         if family.wait and family.wait.identity not in family.journal:
             family.wait = None
         for spawn in family.spawns.values():
@@ -104,16 +128,9 @@ class Journals(Deployments):
             if spawn.seen_failing_by and not kept:
                 family.handled -= {*spawn.children}
             spawn.seen_failing_by = kept
-        if first.signal and execution.signals.get(first.signal) == first.value:
-            del execution.signals[first.signal]
-            is_of_other_run = execution.is_triggered and first.signal in execution.job.signals
-            if shared.get(first.signal, (None,))[0] == first.value and not is_of_other_run:
-                del shared[first.signal]
 
     def _reopen(self, family: Family) -> None:
         """Prepares the journal for a replay that continues it."""
         for entry in family.journal.values():
             if entry.outcome == "TIMED_OUT" and not entry.is_handled:
                 entry.outcome, entry.deadline_ms = "PENDING", None
-            elif entry.outcome == "RESULT_LOST":
-                entry.outcome, entry.value = "DONE", b"null"

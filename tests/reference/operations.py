@@ -349,6 +349,8 @@ def change_executions(world: World, step: Step) -> None:
     if settings and "trees" in world.features and step.rng.random() < 0.2:
         settings = {"keep_progress": False, "afresh": True}
     change, client = partial(getattr(world.model, verb), **settings), world.clients[step.namespace]
+    if verb == "replay" and "afresh" not in settings and any(one.has_new_payload for one in found):
+        settings["keep_journal"] = step.rng.random() < 0.6
     if verb == "replay" and (flows := [one for one in found if one.family.journal]) and step.rng.random() < 0.5:
         tree_calls.replay_from_entry(world, step, step.rng.choice(flows))
         return
@@ -367,7 +369,10 @@ def change_executions(world: World, step: Step) -> None:
         in_turn = [job for job in world.model.present() if job.next_ms is not None and world.model.waits_its_turn(job)]
         comparison.follow_order(world, world.peek())
         for one in chosen:
-            if not (verb == "replay" and (world.model.is_outdated(one) or world.model.is_superseded(one))):
+            model = world.model
+            if verb != "replay" or not (
+                model.is_outdated(one) or model.is_superseded(one) or one.needs_choice(**settings)
+            ):
                 change(one)
             if "small steps" in world.features:
                 # Each item is a separate bulk step, and downstreams react between two steps.
@@ -389,7 +394,7 @@ def change_executions(world: World, step: Step) -> None:
         chosen = step.rng.sample(found, 1 if step.ends else min(len(found), step.rng.randint(1, 2)))
         ids = [one.id for one in chosen]
         step.text = f"{verb.replace('_', ' ')} {ids} of {[one.job for one in chosen]}{_flags(settings)}"
-        is_possible = verb != "replay" or not any(one.refuses_replay for one in chosen)
+        is_possible = verb != "replay" or not any(one.refuses_replay or one.needs_choice(**settings) for one in chosen)
         is_possible &= verb != "replay" or world.model.has_places_for(chosen)
         step.is_audited = is_possible and not chosen[0].is_cancel_requested
         if expect(attempt(getattr(client, verb), ids[0] if step.ends else ids, **settings), is_possible, 0):
@@ -569,7 +574,8 @@ def _id_or_name(world: World, step: Step, job: Job) -> int | str:
 
 
 def _flags(settings: dict[str, bool]) -> str:
-    return "".join(f" --{name.replace('_', '-')}" for name, is_set in settings.items() if is_set)
+    names = ["continue" if name == "keep_journal" else name for name, is_set in settings.items() if is_set]
+    return "".join(f" --{name.replace('_', '-')}" for name in names)
 
 
 def _by_filter(

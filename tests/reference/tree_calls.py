@@ -140,11 +140,24 @@ def make_step(world: World, step: Step, execution: Execution) -> None:
     call = None if execution.strict is None else child_pb2.StepCall(execution_id=execution.id, repeat=repeat)
     key = {"namespace": execution.job.spec.namespace, "key": f"{execution.job.id}@{execution.time_ms}/step/{name}"}
     step.text += f", step {name} #{repeat}"
-    entry = world.model.begin_step(execution, name, repeat)
+    # Some runs are on a worker that gives every step the run's key.
+    wants_own = call is not None and sum(execution.run) % 4 > 0
+    if wants_own:
+        call.uses_own_key = True
+    is_own, renewals = world.model.step_key(execution, name, wants_own=wants_own)
     claim = dedup_pb2.ClaimRequest(**key, **lease, keep_while_unfinished=True, step=call)
+    has_ended = any(one.outcome in ("DONE", "RESULT_LOST") for one in earlier)
+    if is_own and not (wants_own or has_ended or execution.is_cancel_requested):
+        response = world.call("dedup", "Claim", claim)
+        _compare("the claim", (response.claimed, response.completed), (False, False), JOURNAL_RULE)
+        return
+    entry = world.model.begin_step(execution, name, repeat)
     if not expect(response := attempt(world.call, "dedup", "Claim", claim), entry is not None, JOURNAL_RULE):
         return
     _compare("the claim", (response.claimed, response.result), (entry.outcome == "PENDING", entry.value), JOURNAL_RULE)
+    if response.claimed:
+        execution.family.step_keys[name] = is_own, renewals
+        _check_key(execution, name, renewals, response.step_key, is_own=is_own)
     outcome = rng.choice(("PENDING", "DONE", "DONE", *(("FAILED",) * 4 + ("RESULT_LOST",) if call else ())))
     if not response.claimed or outcome == "PENDING":
         return
@@ -163,6 +176,14 @@ def make_step(world: World, step: Step, execution: Execution) -> None:
         expect(attempt(world.call, "dedup", method, request), True, JOURNAL_RULE)
     if (name, outcome) == (PAUSED_STEP, "FAILED") and rng.random() < 0.4:
         _check_wait(world, step, execution, Wait(signal=PAUSE, repeat=repeat), 100_000)
+
+
+def _check_key(execution: Execution, name: str, renewals: int, key: str, *, is_own: bool) -> None:
+    _compare("whether the step has its own key", bool(key), is_own, JOURNAL_RULE)
+    if is_own:
+        seen = execution.family.seen_keys
+        _compare("the step's key", key, seen.setdefault((name, renewals), key), JOURNAL_RULE)
+        _compare("the number of different keys", len({*seen.values()}), len(seen), JOURNAL_RULE)
 
 
 def amend(world: World, step: Step, execution: Execution) -> None:
@@ -195,8 +216,7 @@ def replay_from_entry(world: World, step: Step, dead: Execution) -> None:
     names = [name] if kind == "STEP" else name[2] if kind == "WAIT" else []
     from_entry = step.rng.choice([f"@{position}", *names])
     step.text, step.targets, step.ends = f"replay {dead.id} of {dead.job} from {from_entry}", [dead.job], False
-    keeps_payload = dead.has_own_payload or dead.payload == dead.job.spec.payload
-    start = model.start_of(dead, from_entry) if keeps_payload else None
+    start = model.start_of(dead, from_entry)
     if expect(
         preview := attempt(client.preview_replay, dead.id, from_entry=from_entry), start is not None, JOURNAL_RULE
     ):

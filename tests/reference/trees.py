@@ -78,6 +78,7 @@ class Trees(Journals):
         if wait.signal:
             entry.signal, entry.value = next(one for one in parent.visible_signals.items() if one[0] in wait.signals)
             family.may_be_warned = True
+            family.received.add(entry.signal)
 
     def cancel_children(self, parent: Execution, key: str) -> None:
         self._record(parent, "CANCEL", key)
@@ -132,9 +133,13 @@ class Trees(Journals):
         if name in signals or has_ended:
             return False if (execution.visible_signals if is_triggered else signals).get(name) == value else None
         signals[name] = value
+        payload = (execution or job.spec).payload
+        if execution and execution.state == "DEAD_LETTER":
+            payload = execution.next_payload
+        (execution or job).sent_for[name] = payload
         if not (job.recurs or (is_triggered and name in job.shared_signals)):
             job.shared_signals.pop(name, None)
-            job.shared_signals[name] = value, (execution or job.spec).payload
+            job.shared_signals[name] = value, payload
         return True
 
     def cancel(self, job: Job) -> bool:
@@ -184,8 +189,12 @@ class Trees(Journals):
             job.parent.family.handled.discard(job)
         if job.ancestors and job.parent.state in ENDS:
             self._note_orphans(job.parent)
-        if afresh or (family.journal and fresh.payload != execution.payload):
-            fresh.family = Family(signals=dict(family.signals))
+        self._forget_signals(execution, 0 if afresh else start)
+        if afresh or start is not None:
+            self._renew_keys(family, start or 0)
+        if afresh:
+            fresh.family = Family(signals=dict(family.signals), sent_for=dict(family.sent_for))
+            fresh.family.step_keys, fresh.family.seen_keys = family.step_keys, family.seen_keys
             self._cancel_family(family)
             return True
         fresh.family = family
@@ -202,7 +211,8 @@ class Trees(Journals):
     def propagate_all(self) -> None:
         """First replays children, wakes the parents whose waits are over, and ends those that have returned."""
         while self._to_replay:
-            if (child := self._to_replay.pop(0)).state == "DEAD_LETTER" and not child.is_handled:
+            child = self._to_replay.pop(0)
+            if child.state == "DEAD_LETTER" and not (child.is_handled or child.executions[-1].needs_choice()):
                 self.replay(child.executions[-1], keep_progress=False)
         while sum(map(self._recheck, self.executions())):
             pass

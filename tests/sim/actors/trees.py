@@ -172,8 +172,10 @@ class TreeWorker(SimWorker):
     ) -> Generator[Message, Any, JournalEntry]:
         """Gives the entry an outcome that no other run would give it, or none if the step cannot be recorded."""
         fields = {"key": f"{leased.job_id}@{leased.scheduled_for_ms}/step/{entry.name}", "token": leased.token}
-        fields["step"] = child_pb2.StepCall(execution_id=leased.execution, repeat=entry.repeat)
+        fields["step"] = child_pb2.StepCall(execution_id=leased.execution, repeat=entry.repeat, uses_own_key=True)
         response = yield dedup_pb2.ClaimRequest(**fields, execution_id=leased.execution, keep_while_unfinished=True)
+        if response.step_key:
+            self._watch.journals.check_key(leased.job_id, entry.name, response.step_key)
         completion = dedup_pb2.CompleteRequest(**fields)
         if response.completed:
             entry.outcome, entry.value = child_pb2.JOURNAL_OUTCOME_DONE, response.result
@@ -319,6 +321,8 @@ class TreeClient(SimClient):
         has_spawn = any(entry.spawn for entry in forgotten)
         if not has_spawn:
             self._watch.journals.may_forget(dead.job_id, forgotten)
+        if forgets_signal := not has_spawn and any(entry.signal for entry in forgotten):
+            self._watch.may_lose_signal.add(dead.job_id)
         request = execution_pb2.ReplayDeadLettersRequest(execution_ids=[dead.id], from_entry=firsts[-1].name)
         is_first = dead.id not in self._asked_to_replay
         self._asked_to_replay.add(dead.id)
@@ -333,4 +337,6 @@ class TreeClient(SimClient):
         if is_first:
             self._watch.journals.has_forgotten(dead.job_id, forgotten, response.index)
             self._ledger.count("replays from a step")
+        if is_first and forgets_signal:
+            self._ledger.count("forgotten signals")
         return True

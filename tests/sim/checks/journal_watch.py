@@ -1,6 +1,6 @@
 """Checks that a settled outcome never changes, by the responses that handlers get."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -38,9 +38,19 @@ class JournalWatch:
         # For each job, the entries that a requested replay may forget, and what each confirmed one has forgotten.
         self._forgettable: defaultdict[int, set[tuple[object, ...]]] = defaultdict(set)
         self._forgotten: defaultdict[int, list[tuple[int, set[object]]]] = defaultdict(list)
+        # The step that has got each idempotency key, and how often a replay may have renewed each step's key.
+        self._keys: dict[str, tuple[int, str]] = {}
+        self._renewals = Counter[tuple[int, str]]()
+
+    def check_key(self, job: int, name: str, key: str) -> None:
+        if self._keys.setdefault(key, step := (job, name)) != step:
+            raise Violation(f"the steps {self._keys[key]} and {step} share the key {key}")
+        if [*self._keys.values()].count(step) > 1 + self._renewals[step]:
+            raise Violation(f"the key of the step {step} has changed, although no replay has forgotten its success")
 
     def may_forget(self, job: int, entries: Sequence[JournalEntry]) -> None:
         """Call before asking for a replay from the first of these entries."""
+        self._renewals.update((job, one.name) for one in entries if one.outcome == child_pb2.JOURNAL_OUTCOME_DONE)
         for identity in map(identity_of, entries):
             self._forgettable[job].add(identity)
             self._settled[job].pop(identity, None)

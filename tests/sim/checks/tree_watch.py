@@ -52,6 +52,8 @@ class TreeWatch:
         self.sizes: defaultdict[tuple[int, int], set[int]] = defaultdict(set)
         # The jobs whose signal is confirmed, and the log index of each job's confirmed cancel.
         self.signalled: set[int] = set()
+        # The roots for which a replay was requested that forgets the signal. It may land after a later signal.
+        self.may_lose_signal: set[int] = set()
         self.cancelled: dict[int, int] = {}
         # The roots whose whole trees are known and have ended for good, so that the checks can do without their rows.
         self.deletable: set[int] = set()
@@ -139,6 +141,6 @@ class TreeWatch:
             # The handler has returned.
             return OVER.issuperset(children.values())
         if wait.signal:
-            return not sleeps.is_reserved(wait.signal) and row.job in self.signalled
+            return not sleeps.is_reserved(wait.signal) and row.job in self.signalled - self.may_lose_signal
         states = {state for child, state in children.items() if self._origins[child].spawn == wait.through_spawn}
         return states <= OVER or (wait.fail_fast and bool(states & OVER - {ExecutionState.SUCCEEDED}))

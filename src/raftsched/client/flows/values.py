@@ -121,7 +121,7 @@ class StepCodec:
         try:
             return self._codec.decode_result(stored)
         except InvalidField:
-            # A replay turns a lost result into null, whatever its type.
+            # A stored journal may have null in place of a lost result, whatever its type.
             if stored in (b"", b"null"):
                 return None
             raise

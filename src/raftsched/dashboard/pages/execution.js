@@ -138,7 +138,7 @@ function actions(run, job) {
       action(
         isUnresolved ? "Run with another payload" : "Run again",
         hasOwnPayload || isUnresolved ? WITH_PAYLOAD : "TriggerJob",
-        () => openTriggerDialog(job, dataOf(run, "payload")),
+        () => openTriggerDialog(job, dataOf(run, "payload"), run),
       ),
     isUnresolved &&
       irreversibleAction("Discard", "DiscardDeadLetters", name, "The dead letter can no longer be replayed.", () =>
