@@ -50,7 +50,8 @@ class JournalWatch:
 
     def may_forget(self, job: int, entries: Sequence[JournalEntry]) -> None:
         """Call before asking for a replay from the first of these entries."""
-        self._renewals.update((job, one.name) for one in entries if one.outcome == child_pb2.JOURNAL_OUTCOME_DONE)
+        # A pending step's result may still arrive before the replay.
+        self._renewals.update((job, one.name) for one in entries if one.outcome != child_pb2.JOURNAL_OUTCOME_FAILED)
         for identity in map(identity_of, entries):
             self._forgettable[job].add(identity)
             self._settled[job].pop(identity, None)
