@@ -32,7 +32,7 @@ const (
 	ExecutionState_EXECUTION_STATE_LEASED      ExecutionState = 2
 	ExecutionState_EXECUTION_STATE_RUNNING     ExecutionState = 3
 	ExecutionState_EXECUTION_STATE_SUCCEEDED   ExecutionState = 4
-	// The last attempt failed and the next one waits for its backoff.
+	// The last attempt, or a step's last try, failed and the next one waits for its backoff.
 	ExecutionState_EXECUTION_STATE_FAILED      ExecutionState = 5
 	ExecutionState_EXECUTION_STATE_DEAD_LETTER ExecutionState = 6
 	ExecutionState_EXECUTION_STATE_CANCELLED   ExecutionState = 7
@@ -412,7 +412,7 @@ type Execution struct {
 	Parent *Parent `protobuf:"bytes,29,opt,name=parent,proto3" json:"parent,omitempty"`
 	// Unset if the execution has spawned nothing.
 	Children *ChildCounts `protobuf:"bytes,30,opt,name=children,proto3" json:"children,omitempty"`
-	// Set while the execution is SNOOZED in a wait. retry_time is then the wait's timeout, or unset.
+	// Set in a wait: SNOOZED, or FAILED before a step's next try. retry_time is then the wait's timeout, or unset.
 	Waiting *Waiting `protobuf:"bytes,31,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	// Unset if the execution has no journal.
 	Journal *JournalSummary `protobuf:"bytes,32,opt,name=journal,proto3" json:"journal,omitempty"`

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from raftsched.dispatch.worker_messages import lease_message
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, sleeps
 from raftsched.model.circuit_settings import CURRENT
@@ -14,6 +15,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import get_execution
 from raftsched.state.queries.failing import failing_jobs
 from raftsched.state.results import Done, KeyClaimed, Retried
+from raftsched.store import rows
 from raftsched.v1.alert_pb2 import ALERT_KIND_REPEATED_FAILURES
 from raftsched.v1.child_pb2 import WAIT_OUTCOME_DONE
 from raftsched.v1.limit_pb2 import LIMIT_SCOPE_HANDLER
@@ -194,6 +196,27 @@ def test_a_try_counts_for_nothing_after_its_lease_has_ended(node: Node) -> None:
     flow.lose_lease()
     node.want(Done, late)
     assert (flow.outcomes(), failing(node)) == ("handled", [])
+
+
+def test_a_replay_begins_without_a_failing_step(node: Node) -> None:
+    flow = Trying(node)
+    flow.fail_try()
+    flow.die()
+    flow.replay()
+    assert not node.execution(flow.id).flags & rows.FAILING_STEP
+
+
+@pytest.mark.parametrize("level", [levels.LOWEST, levels.DETAILED_JOURNALS])
+def test_a_lease_announces_the_details_that_journals_store(tmp_path: Path, level: int) -> None:
+    is_detailed = level >= levels.DETAILED_JOURNALS
+    flow = Trying(node := Node(tmp_path / "either", level=level))
+    flow.step("charge", end_order=2)
+    flow.check(signal=sleeps.SIGNAL, timeout_ms=0, sleep={"name": "nap"})
+    step, sleep = flow.entries()
+    assert (step.end_order, sleep.sleep.name) == ((2, "nap") if is_detailed else (0, ""))
+    batch = lease_message(node.run(flow.session, max_attempts=7), level=level)[0].lease_batch
+    assert (batch.has_detailed_journals, batch.kinds[0].retry.max_attempts) == (is_detailed, 7)
+    node.machine.close()
 
 
 def test_a_pause_is_a_snooze_below_the_level(tmp_path: Path) -> None:
