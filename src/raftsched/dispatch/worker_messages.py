@@ -9,6 +9,7 @@ import operator
 from collections.abc import Sequence
 from functools import lru_cache
 
+from raftsched.dispatch.lease_features import ENCODED_FEATURES
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import disk_refusal, levels, utf8
 from raftsched.model.alerts import ERROR_MAX_LENGTH
@@ -54,18 +55,6 @@ MAX_KNOWN_SETTINGS = 1_000
 _PAYLOAD_HEADER_BYTES = 2
 _NO_TIME = f"must be 0–{MAX_MS - 1:,} ms since 1970"
 RESULT_TOO_LARGE = "raftsched.ResultTooLarge"
-# The encoded flags of a lease, by level. A worker may use each of these features only if the lease announces it.
-_FEATURES = {
-    level: worker_pb2.LeaseBatch(
-        has_journals=True,
-        allows_large_results=True,
-        allows_large_steps=True,
-        keeps_long_output=True,
-        allows_start_claims=True,
-        has_detailed_journals=level >= levels.DETAILED_JOURNALS,
-    ).SerializeToString()
-    for level in levels.RELEASE_OF_LEVEL
-}
 
 
 def lease_message(
@@ -106,7 +95,7 @@ def lease_message(
             added = add(node=upstream.node, job_id=upstream.job, execution_id=upstream.execution, state=upstream.state)
             if upstream.error or upstream.error_class:
                 added.error, added.error_class = upstream.error, upstream.error_class
-    batch.MergeFromString(_FEATURES[level])
+    batch.MergeFromString(ENCODED_FEATURES[level])
     if leased.journal_entries:
         batch.journal_entries.update(leased.journal_entries)
     for execution, row in leased.progress.items():

@@ -69,7 +69,8 @@ class AttemptOutcome(StrEnum):
 
 
 class ExecutionCause(StrEnum):
-    """The event that started an execution."""
+    """The event that started an execution.
+    """
 
     __module__ = "raftsched.client.types.values"
 
@@ -129,7 +130,8 @@ class UpstreamState(StrEnum):
 
 
 class LimitScope(StrEnum):
-    """What a limit applies to."""
+    """What a limit applies to.
+    """
 
     __module__ = "raftsched.client.types.values"
 

@@ -7,7 +7,7 @@ import pytest
 from raftsched.model import limits
 from raftsched.model.errors import IllegalTransition, InvalidField
 from raftsched.state.results import Done, JobChanged, KeyClaimed
-from tests.unit.state.rules.children.test_journal import DECLINED, Flow
+from tests.unit.state.support.flows import DECLINED, Flow
 from tests.unit.state.support.machines import Node
 from tests.unit.state.support.parents import CHILDREN
 from tests.unit.state.support.updates import update

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from raftsched.state.results import Done, KeyClaimed
-from tests.unit.state.rules.children.test_journal import DECLINED, Flow
 from tests.unit.state.support import remains
+from tests.unit.state.support.flows import DECLINED, Flow
 from tests.unit.state.support.machines import Node
 
 LOST = {"error": DECLINED, "result_lost": True}

@@ -19,8 +19,8 @@ from raftsched.store import rows
 from raftsched.v1.alert_pb2 import ALERT_KIND_REPEATED_FAILURES
 from raftsched.v1.child_pb2 import WAIT_OUTCOME_DONE
 from raftsched.v1.limit_pb2 import LIMIT_SCOPE_HANDLER
-from tests.unit.state.rules.children.test_journal import Flow
 from tests.unit.state.support.alerts import alert_events, put_rule
+from tests.unit.state.support.flows import Flow
 from tests.unit.state.support.machines import QUEUE, Node
 
 DOWN = {"message": "refused", "error_class": "ConnectionError"}
