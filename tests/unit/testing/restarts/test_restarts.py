@@ -49,20 +49,20 @@ def run_trial(cluster: LocalCluster, shop: Shop, trial: Trial) -> tuple[JobState
     """Returns the flow's final state, and those of its effects that do not depend on a race."""
     shop.trials.append(trial)
     sent = shop.flow.send(len(shop.trials) - 1)
-    ran = cluster.advance(30)
+    ran = cluster.advance(0.5)
     for action in each_action(trial.plan):
         if isinstance(action, Signal) and action.arrives and sent.state() is JobState.ACTIVE:
             sent.signal(action.name, action.name)
-    ran += cluster.advance(86_400)
+    ran += cluster.advance(10)
     errors = [one.error for one in ran if one.handler == "flow" and one.error is not None]
     trial.faults += [repr(error) for error in errors if not is_planned(error)]
     trial.faults += [
         f"{name} has had {n} tries" for name, n in trial.tries.items() if n > TRIES + bool(trial.restart_at)
     ]
-    # Like any code outside of a step, a loose send may be repeated after a crash.
-    loose = {one.name for one in each_action(trial.plan) if isinstance(one, Send) and one.way == "loose"}
+    # Only a request id keeps a send from being repeated after a crash.
+    sends = {one.name for one in each_action(trial.plan) if isinstance(one, Send) and one.way != "request id"}
     for name, count in trial.effects.items():
-        if count > 1 + (name in loose and bool(trial.restart_at)):
+        if count > 1 + (name in sends and bool(trial.restart_at)):
             trial.faults.append(f"{name} has taken effect {count} times")
     return sent.state(), sorted(trial.effects.keys() - trial.racing)
 

@@ -102,9 +102,9 @@ class _Run:
                 case Step():
                     await self._step(action, set())
                 case Sleep(name):
-                    await self._ctx.asleep(60, name=name)
+                    await self._ctx.asleep(0.1, name=name)
                 case Signal(name):
-                    self._past.append(await self._ctx.await_(signal=name, timeout=3600))
+                    self._past.append(await self._ctx.await_(signal=name, timeout=1))
                 case Spawn():
                     await self._ctx.aspawn(self._children(action), key=action.name)
                     await self._ctx.await_()
