@@ -111,7 +111,7 @@ def checkout(context: Context) -> None:
     for item in range(context.json()["items"]):
         context.step(f"reserve-{item}", str, item)
     try:
-        context.step("charge", charge)
+        context.with_retry(RetryPolicy(max_attempts=1)).step("charge", charge)
     except ConnectionError:
         context.step("<i>invoice</i>", lambda: {"number": 2**63 + 1, "lines": [*range(100)]})
     broken = JobSpec("warehouse.step", payload={"missing": "weight"}, retry=RetryPolicy(max_attempts=1))

@@ -83,13 +83,12 @@ attempts_seen = []
 
 
 def stages(context):
-    def shaky():
-        attempts_seen.append(context.attempt)
-        if context.attempt == 1:
-            fail()
-
+    called = []
     for name in "ab":
-        current_context().step(name, shaky)
+        current_context().step(name, called.append, name)
+        attempts_seen.append(context.attempt)
+        if called:
+            fail()
 
 
 def returns_early(context):
@@ -123,7 +122,8 @@ class DjangoTasks(TransactionTestCase):
 
     def test_a_failure_after_progress_is_not_the_last(self):
         result = self.finished(stages)
-        assert (result.status, result.attempts, len(result.errors), attempts_seen) == ("SUCCESSFUL", 3, 2, [1, 2, 1, 2])
+        assert (result.status, result.attempts, len(result.errors)) == ("SUCCESSFUL", 3, 2)
+        assert attempts_seen == [1, 2, 1, 2, 2]
 
     def test_a_task_that_leaves_its_journal_has_failed(self):
         result = self.finished(returns_early)

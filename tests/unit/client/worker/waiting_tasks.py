@@ -50,14 +50,13 @@ async def in_a_group(ending: str) -> int:
     return sum([result.day async for result in parts.aresults()])
 
 
-def _fails_at_first() -> None:
-    if current_context().attempt == 1:
-        raise ConnectionError
-
-
 def stages() -> None:
+    """Fails after each new step."""
+    called: list[str] = []
     for name in "ab":
-        current_context().step(name, _fails_at_first)
+        current_context().step(name, called.append, name)
+        if called:
+            raise ConnectionError
 
 
 def returns_early() -> None:
