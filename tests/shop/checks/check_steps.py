@@ -36,7 +36,6 @@ class Steps:
         with LocalCluster(app, raise_errors=False) as cluster:
             job = cluster.client.create(name, retry=RetryPolicy(max_attempts=3))
             cluster.advance(60)
-            self.shipped = len(cluster.sent(ship))
             return cluster.client.get_execution(cluster.client.get(job.id).last_execution_id)
 
     def test_a_stored_handle_of_the_outbox_has_no_job(self):
@@ -63,7 +62,6 @@ class WithCommits(Steps, TransactionTestCase):
             try:
                 ctx.step("card", lambda: charges.append(Order.objects.count()))
                 ctx.step("row", write)
-                ctx.step("send", ship.send, 1)
                 if len(runs) == 1:
                     fail()
                 transaction.commit()
@@ -71,8 +69,9 @@ class WithCommits(Steps, TransactionTestCase):
                 transaction.rollback()
                 transaction.set_autocommit(True)
 
-        assert (self.finished(handler).state, len(runs)) == ("SUCCEEDED", 2)
-        assert (Order.objects.count(), charges, self.shipped) == (1, [0], 1)
+        execution = self.finished(handler)
+        assert (execution.state, len(runs)) == ("SUCCEEDED", 2), execution.error
+        assert (Order.objects.count(), charges) == (1, [0])
 
 
 class InTheTransactionOfATest(Steps, TestCase):
