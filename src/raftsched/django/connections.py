@@ -82,7 +82,7 @@ class ConnectionMiddleware:
             connection.errors_occurred = False
             connection.queries_log.clear()
         for alias, outage in list(_outages.items()):
-            if self._context.idempotency_key in outage.snoozed and (error := _reconnect(connections[alias])):
+            if self._context.run_idempotency_key in outage.snoozed and (error := _reconnect(connections[alias])):
                 _snooze_if_temporary(self._context, connections[alias], error)
         self._test_commits.enter_context(simulated_commits())
 
@@ -130,8 +130,8 @@ def snooze_for_outage(context: Context, error: BaseException | None) -> None:
     for connection in filter(_is_lost, _opened()):
         if connect_error := _reconnect(connection):
             _snooze_if_temporary(context, connection, connect_error)
-        elif context.idempotency_key not in _snoozed_once:
-            _snoozed_once.append(context.idempotency_key)
+        elif context.run_idempotency_key not in _snoozed_once:
+            _snoozed_once.append(context.run_idempotency_key)
             _snooze(connection, error)
 
 
@@ -147,7 +147,7 @@ def _snooze_if_temporary(context: Context, connection: BaseDatabaseWrapper, conn
     outage.last_seen_s = now_s
     if now_s - outage.began_s < MAX_OUTAGE_S:
         if len(outage.snoozed) < _MAX_SNOOZED_PER_OUTAGE:
-            outage.snoozed.add(context.idempotency_key)
+            outage.snoozed.add(context.run_idempotency_key)
         _snooze(connection, connect_error)
 
 

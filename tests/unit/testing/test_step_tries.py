@@ -193,3 +193,19 @@ def test_each_step_has_one_key_for_all_its_tries(cluster: LocalCluster) -> None:
     assert (finish(cluster, flow).state, effects) == ("SUCCEEDED", ["charge", "refund"])
     assert [len(set(some)) for some in keys.values()] == [1, 1, 1]
     assert len({some[0] for some in keys.values()}) == 3
+
+
+def test_a_thread_of_a_step_never_gets_the_runs_key_in_place_of_the_steps(cluster: LocalCluster) -> None:
+    keys = []
+
+    async def flow(ctx: Context) -> None:
+        def read() -> None:
+            keys.append(ctx.idempotency_key == ctx.run_idempotency_key)
+
+        await ctx.astep("copies its context", asyncio.to_thread, read)
+        await asyncio.get_running_loop().run_in_executor(None, read)
+        await ctx.astep("does not", lambda: asyncio.get_running_loop().run_in_executor(None, read))
+
+    ended = finish(cluster, flow)
+    assert (ended.state, keys) == ("DEAD_LETTER", [False, True])
+    assert "pass it to the thread" in ended.error

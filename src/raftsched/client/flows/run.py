@@ -189,6 +189,17 @@ class Run:
             # The call would make the cluster take the run's failures for handled.
             raise PermanentError("the handler has ended, so the tasks that it has left running can make no more calls")
 
+    def refuse_key_beside_step(self) -> None:
+        """Ends the run if the calling thread, which has none of its context variables, may work for a step (J16)."""
+        with self.lock:
+            has_step = any(operation.has_begun for operation in self._running)
+        if has_step and not in_step.get():
+            text = (
+                "this thread cannot tell which step's idempotency key it needs: read the key in the step's function"
+                " and pass it to the thread, or use run_idempotency_key"
+            )
+            self.end(PermanentError(text))
+
     def mark_siblings(self, failed: Operation) -> None:
         """Notes the steps that are in progress when this step's error reaches the handler."""
         with self.lock:
