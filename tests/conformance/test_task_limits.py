@@ -7,6 +7,8 @@ once, and `limited.timed` has one attempt of 300 ms.
 import uuid
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import Any
 
 import pytest
@@ -109,3 +111,30 @@ async def test_a_run_whose_worker_died_starts_again_only_as_a_replay(
         await sender.client.replay([dead.id])
         await eventually(lambda: any(line.startswith("begin") for line in second.lines), "the replay has begun")
         assert (begins(killed, dead), begins(second, dead)) == (1, 0)
+
+
+@rule("W65")
+async def test_a_job_with_an_unknown_field_waits_for_an_hour(worker: list[str], node: str, sender: Sender) -> None:
+    client, payload = sender.client, {"how": "succeed", "gift": True}
+
+    async def send(task: str, waited_min: int, **settings: Any) -> int:
+        due = datetime.now(UTC) - timedelta(minutes=waited_min)
+        return (await client.create(task, payload=payload, queue=sender.queue, run_at=due, **settings)).id
+
+    async def snoozed(job_id: int) -> Execution | None:
+        execution_id = (await client.get(job_id)).last_execution_id
+        found = await client.get_execution(execution_id) if execution_id else None
+        return found if found and found.state.name in ("SNOOZED", "FAILED", "DEAD_LETTER") else None
+
+    async with running(worker, [node], QUEUE=sender.queue) as program:
+        for task, settings in (("limited", {}), ("limited.once", {}), ("limited", {"at_most_once": True})):
+            job_id = await send(task, 58, **settings)
+            waiting = await eventually(partial(snoozed, job_id), "the worker has answered")
+            assert (waiting.state.name, waiting.attempts[0].error_class) == ("SNOOZED", "raftsched.UnknownField")
+            why = (await client.explain(job_id)).summary
+            assert "waits for a worker that knows all its fields" in why
+            assert "gift" in why
+            await client.cancel(job_id)
+        dead = await sender.dead_letter(await send("limited", 61))
+        assert (dead.error_class, "gift" in dead.error, len(dead.attempts)) == ("raftsched.UnknownField", True, 1)
+        assert not any(line.startswith("begin") for line in program.lines)

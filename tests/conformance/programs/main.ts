@@ -23,6 +23,7 @@ import {
   Snooze,
   task,
   text,
+  UnknownField,
   WaitTimeout,
   Worker,
 } from "raftsched";
@@ -156,6 +157,12 @@ async function write({ parts, gate, last, then, blocks }: Writing, execution: Ex
   if (then !== "return") throw then === "snooze" ? new Snooze(60_000) : new Declined("declined");
 }
 
+function onlyHow(payload: unknown): { how: string } {
+  const unknown = Object.keys(payload as object).find((key) => key !== "how");
+  if (unknown) throw new UnknownField(unknown);
+  return payload as { how: string };
+}
+
 function worker(): Worker {
   const app = new Worker({
     queues: [queue],
@@ -177,7 +184,7 @@ function worker(): Worker {
     "limited.once": { atMostOnce: true },
     "limited.timed": { maxAttempts: 1, runTimeoutMs: 300 },
   })) {
-    app.handle(task<{ how: string }>(name, { ...options, queue }), async ({ how }, execution) => {
+    app.handle(task(name, { ...options, queue, payload: json(onlyHow) }), async ({ how }, execution) => {
       say("begin", execution.id);
       if (how === "hang") await sleep(3_600_000, undefined, { signal: execution.signal });
       if (how === "wait") await execution.waitForSignal("never", json());

@@ -1,11 +1,12 @@
 /** The application's code in a worker: its handlers, the middleware around them, and its error hooks. */
 
 import type { Execution } from "../execution.js";
-import { failureOf, PermanentError, Snooze, unwrapFinal } from "../failures.js";
+import { failureOf, Snooze, unwrapFinal } from "../failures.js";
 import { mask } from "../masking.js";
 import type { TaskLimits } from "../session/task-limits.js";
 import { type Decoder, decodePayload, type Encoded, encodeResult, isCopying, MAX_RESULT_BYTES } from "../values.js";
 import { FailureLog } from "./failure-log.js";
+import { refusal } from "./unknown-fields.js";
 
 const UNKNOWN_HANDLER_DELAY_MS = 5_000;
 
@@ -38,17 +39,17 @@ export class Handlers {
     if (!handler) throw new Snooze(UNKNOWN_HANDLER_DELAY_MS, `this worker has no handler "${execution.job.handler}"`);
     const middleware = this.middleware[depth];
     if (middleware) return middleware(execution, async () => this.call(payload, execution, depth + 1));
-    let value: unknown;
+    return handler.run(this.decode(payload, execution, handler), execution);
+  }
+
+  /** Decodes the payload of an execution whose handler exists. What it throws is the attempt's outcome. */
+  decode(payload: Uint8Array, execution: Execution, handler = this.byName.get(execution.job.handler)): unknown {
+    const decoder = (handler as Handler).payload;
     try {
-      value = decodePayload(
-        handler.payload,
-        isCopying(handler.payload) ? payload : copyOf(payload),
-        execution.job.contentType,
-      );
+      return decodePayload(decoder, isCopying(decoder) ? payload : copyOf(payload), execution.job.contentType);
     } catch (error) {
-      throw new PermanentError(`the payload does not fit the handler: ${error}`);
+      throw refusal(error, execution.scheduledFor);
     }
-    return handler.run(value, execution);
   }
 
   encodeResult(value: unknown, execution: Execution): Encoded {

@@ -164,6 +164,8 @@ export class Runner {
   async #claimAndCall(attempt: Attempt, payload: Uint8Array, needsRecord: boolean): Promise<void> {
     const { execution, serial, signal, states, index } = attempt;
     try {
+      // After the claim, the snooze for an unknown field would fail the attempt.
+      this.handlers.decode(payload, execution);
       await claimStart(this.backend.client, execution, needsRecord);
       // The claim may have taken longer than the session was valid (rule W22).
       while (wallMs() >= this.liveness.validUntilMs && !signal.aborted) await pause(TICK_MS, signal);

@@ -28,6 +28,7 @@ from typing_extensions import TypedDict
 
 from raftsched.client import InvalidField, PlainFailure
 from raftsched.client.messages import convert
+from raftsched.client.messages.failure_reports import report_of
 from raftsched.client.messages.task_payloads import has_equal_arguments
 from tests.unit.client.tasks.echo import Cat, Picture, echo_of, run
 from tests.unit.client.tasks.generated_types import comparable, generate
@@ -285,4 +286,4 @@ def test_a_worker_drops_no_field_unless_its_class_says_so(annotation: Any, value
         return
     with pytest.raises(PlainFailure, match=f"{unknown}: there is no such parameter or field") as failed:
         run(echo, payload)
-    assert failed.value.permanent
+    assert report_of(failed.value).snooze

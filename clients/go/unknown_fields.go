@@ -1,0 +1,71 @@
+package raftsched
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+	"time"
+)
+
+const (
+	unknownFieldClass = "raftsched.UnknownField"
+	// For this long after its scheduled time, a job with an unknown field waits for a worker with newer code.
+	unknownFieldWait           = time.Hour
+	shortestUnknownFieldSnooze = 5 * time.Second
+	longestUnknownFieldSnooze  = time.Minute
+)
+
+// decodeInput decodes a handler's payload. Its error is the attempt's outcome.
+func decodeInput[In any](e *Execution, payload []byte) (In, error) {
+	input, err := decodePayload[In](payload, e.ContentType)
+	if err != nil {
+		err = Permanent(fmt.Errorf("the payload does not fit %T: %w", input, err))
+	}
+	return input, err
+}
+
+// decodeTaskInput is like decodeInput, but never drops a field that the type lacks (rule W65).
+func decodeTaskInput[In any](e *Execution, payload []byte) (input In, err error) {
+	switch any(&input).(type) {
+	case *struct{}, *[]byte, *string:
+		return decodeInput[In](e, payload)
+	}
+	if !startsWithAny(payload, "{[") {
+		return decodeInput[In](e, payload)
+	}
+	if err = unmarshalKnown(payload, &input); errors.As(err, new(base64.CorruptInputError)) {
+		if standard, problem := standardize(payload, reflect.TypeFor[In]()); problem == nil {
+			input = *new(In)
+			err = unmarshalKnown(standard, &input)
+		}
+	}
+	switch {
+	case err == nil:
+		return input, nil
+	case !strings.HasPrefix(err.Error(), "json: unknown field "):
+		// encoding/json has no type for that error.
+		return decodeInput[In](e, payload)
+	}
+	err = WithClass(fmt.Errorf("the payload does not fit %T: %w", input, err), unknownFieldClass)
+	waited := time.Since(e.ScheduledFor)
+	if waited >= unknownFieldWait {
+		return input, Permanent(fmt.Errorf("%w (the job has been due for over an hour)", err))
+	}
+	return input, snooze(err, min(max(waited/10, shortestUnknownFieldSnooze), longestUnknownFieldSnooze))
+}
+
+func unmarshalKnown(document []byte, target any) error {
+	decoder := json.NewDecoder(bytes.NewReader(document))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(target); err != nil {
+		return err
+	}
+	if len(bytes.TrimSpace(document[decoder.InputOffset():])) > 0 {
+		return errors.New("data follows the JSON value")
+	}
+	return nil
+}
