@@ -107,6 +107,11 @@ func (s *session) run(l *lease) {
 		return
 	}
 	if l.grace > 0 {
+		// After the claim, the snooze for an unknown field would fail the attempt.
+		if refusal := s.registered[l.Handler].checkPayload(l.Execution, l.payload); refusal != nil {
+			err = refusal
+			return
+		}
 		if refusal := s.claimStart(ctx, l); refusal != nil {
 			err = refusal
 			return

@@ -35,7 +35,7 @@ func startFlow(t *testing.T, code func(context.Context, *liveFlow) error) *liveF
 		}
 		return payload, nil
 	})
-	register(w, "parent", nil, func(ctx context.Context, e *Execution, _ any) (any, error) {
+	Handle(w, "parent", func(ctx context.Context, e *Execution, _ any) (any, error) {
 		f.Execution = e
 		err := code(ctx, f)
 		return f.effects, err

@@ -20,6 +20,8 @@ type handler func(ctx context.Context, e *Execution, payload []byte) (encoded, e
 type registration struct {
 	function handler
 	limits   *taskLimits
+	// check returns the error with which the function would refuse a payload.
+	check func(e *Execution, payload []byte) error
 }
 
 // within returns a handler that runs the function inside the middleware, checks the outcome against the journal, and

@@ -35,7 +35,7 @@ type deployments struct {
 
 func (d *deployments) attempt(ctx context.Context, code func() error) error {
 	d.Worker = &Worker{Logger: slog.New(slog.NewTextHandler(&d.log, nil))}
-	register(d.Worker, sample.name, nil, func(_ context.Context, e *Execution, _ string) (string, error) {
+	Handle(d.Worker, sample.name, func(_ context.Context, e *Execution, _ string) (string, error) {
 		if d.Execution = e; d.lacksPolicy {
 			e.retry, e.isDetailed = nil, false
 		}
@@ -133,7 +133,7 @@ func TestADrainFinishesTheStepsInProgress(t *testing.T) {
 
 func TestAJobWithoutAJournalAllocatesNothingForIt(t *testing.T) {
 	empty := func(context.Context, *Execution, []byte) (encoded, error) { return encoded{}, nil }
-	function, e := registration{empty, nil}.within(nil), &Execution{}
+	function, e := registration{function: empty}.within(nil), &Execution{}
 	equal(t, testing.AllocsPerRun(100, func() { function(t.Context(), e, nil) }), 0)
 	equal(t, e.flow.Load(), nil)
 }

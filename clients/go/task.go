@@ -40,8 +40,9 @@ func (t Task[In, Out]) Name() string { return t.name }
 // Handle registers the task's function; see [Handle]. [Worker.Queues] must list the queues of the task's jobs.
 //
 // The worker enforces the task's [AtMostOnce], attempts, [NonRetryable] and [RunTimeout] on jobs that name none.
+// A job whose payload has a field that In lacks waits up to an hour for a newer worker, and then fails permanently.
 func (t Task[In, Out]) Handle(w *Worker, function func(context.Context, *Execution, In) (Out, error)) {
-	register(w, t.name, limitsOf(t.options), function)
+	register(w, t.name, limitsOf(t.options), decodeTaskInput[In], function)
 }
 
 // Create registers a job; see [Client.Create].

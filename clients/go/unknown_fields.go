@@ -2,6 +2,7 @@ package raftsched
 
 import (
 	"bytes"
+	"context"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -56,6 +57,14 @@ func decodeTaskInput[In any](e *Execution, payload []byte) (input In, err error)
 		return input, Permanent(fmt.Errorf("%w (the job has been due for over an hour)", err))
 	}
 	return input, snooze(err, min(max(waited/10, shortestUnknownFieldSnooze), longestUnknownFieldSnooze))
+}
+
+// checkPayload decodes a payload without calling the handler. A type's UnmarshalJSON may panic.
+func (r registration) checkPayload(e *Execution, payload []byte) error {
+	_, err := handler(func(_ context.Context, e *Execution, payload []byte) (encoded, error) {
+		return encoded{}, r.check(e, payload)
+	}).recovering(context.Background(), e, payload)
+	return err
 }
 
 func unmarshalKnown(document []byte, target any) error {

@@ -55,10 +55,13 @@ type Worker struct {
 //
 // Handle panics if the name is already registered, or if the worker is running.
 func Handle[In, Out any](w *Worker, name string, function func(context.Context, *Execution, In) (Out, error)) {
-	register(w, name, nil, function)
+	register(w, name, nil, decodeInput[In], function)
 }
 
-func register[In, Out any](w *Worker, name string, limits *taskLimits, function func(context.Context, *Execution, In) (Out, error)) {
+func register[In, Out any](
+	w *Worker, name string, limits *taskLimits, read func(*Execution, []byte) (In, error),
+	function func(context.Context, *Execution, In) (Out, error),
+) {
 	if atomic.LoadInt32(&w.runs) > 0 {
 		panic(fmt.Sprintf("raftsched: the handler %q is registered too late: call Handle before Run", name))
 	}
@@ -69,9 +72,9 @@ func register[In, Out any](w *Worker, name string, limits *taskLimits, function 
 		w.registered = map[string]registration{}
 	}
 	erased := func(ctx context.Context, e *Execution, payload []byte) (encoded, error) {
-		input, err := decodePayload[In](payload, e.ContentType)
+		input, err := read(e, payload)
 		if err != nil {
-			return encoded{}, Permanent(fmt.Errorf("the payload does not fit %T: %w", input, err))
+			return encoded{}, err
 		}
 		e.given = ctx
 		output, err := function(ctx, e, input)
@@ -80,7 +83,11 @@ func register[In, Out any](w *Worker, name string, limits *taskLimits, function 
 		}
 		return encodeResult(output, maxResultBytes)
 	}
-	w.registered[name] = registration{erased, limits}
+	check := func(e *Execution, payload []byte) error {
+		_, err := read(e, payload)
+		return err
+	}
+	w.registered[name] = registration{erased, limits, check}
 }
 
 // Run runs handlers until ctx ends. It then lets the running handlers finish, reports their outcomes, and returns nil.

@@ -16,6 +16,7 @@ import pytest
 from pydantic import BaseModel, Field, SecretStr, computed_field
 
 from raftsched.client import Context, InvalidField, PlainFailure, Retention, RetryPolicy, Worker
+from raftsched.client.messages.failure_reports import report_of
 from tests.unit.client.tasks.echo import Cat, Picture, echo_of, run
 from tests.unit.client.tasks.shop import ADA, Receipt, Signup, in_thread
 
@@ -142,14 +143,22 @@ def test_every_kind_of_parameter_gets_its_argument() -> None:
         (b"", "user: Field required"),
         (b"[]", "arguments: Input should be an object"),
         (b"\xff", "arguments: Invalid JSON"),
-        (b'{"user": {"id": 3}, "colour": 1}', "user.born: Field required"),
-        (b'{"colour": 1}', "colour: there is no such parameter"),
+        (b'{"user": {"id": 3}}', "user.born: Field required"),
     ],
 )
 def test_a_payload_that_does_not_match_the_parameters_fails_permanently(payload: bytes, message: str) -> None:
     with pytest.raises(PlainFailure, match=rf"does not fit .*in_thread\(user: .*{message}") as failed:
         run(in_thread, payload)
     assert failed.value.permanent
+
+
+@pytest.mark.parametrize(
+    ("payload", "field"), [(b'{"colour": 1}', "colour"), (b'{"user": {"id": 3, "birthday": 1}}', "user.birthday")]
+)
+def test_a_renamed_parameter_or_field_is_left_to_a_newer_worker(payload: bytes, field: str) -> None:
+    with pytest.raises(PlainFailure, match=f"{field}: there is no such parameter") as failed:
+        run(in_thread, payload)
+    assert report_of(failed.value).snooze
 
 
 @pytest.mark.parametrize(

@@ -67,7 +67,7 @@ async def test_a_task_runs_in_a_thread_a_process_or_on_the_loop(address: str, mo
             for task in (shop.in_thread, shop.in_process, shop.on_loop):
                 sent = await task.asend(ADA)
                 assert await sent.aresult(2 * DEADLINE_S) == Receipt(Decimal("0.70"), 185, sent.job_id)
-                old = task.sent(shop.app.client.create(task.name, payload={"name": "Ada"}).id)
+                old = task.sent(shop.app.client.create(task.name, payload={"user": "Ada"}).id)
                 with pytest.raises(JobFailed, match="the payload does not fit"):
                     await old.aresult(DEADLINE_S)
                 assert [execution.attempt for execution in shop.app.client.executions(old.job_id)] == [1]
