@@ -4,10 +4,10 @@ The tasks run one function. `limited` has two attempts and does not retry app.De
 once, and `limited.timed` has one attempt of 300 ms.
 """
 
+import time
 import uuid
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Any
 
@@ -114,27 +114,33 @@ async def test_a_run_whose_worker_died_starts_again_only_as_a_replay(
 
 
 @rule("W65")
-async def test_a_job_with_an_unknown_field_waits_for_an_hour(worker: list[str], node: str, sender: Sender) -> None:
+async def test_a_job_with_an_unknown_field_waits_unclaimed(worker: list[str], node: str, sender: Sender) -> None:
     client, payload = sender.client, {"how": "succeed", "gift": True}
 
-    async def send(task: str, waited_min: int, **settings: Any) -> int:
-        due = datetime.now(UTC) - timedelta(minutes=waited_min)
-        return (await client.create(task, payload=payload, queue=sender.queue, run_at=due, **settings)).id
-
-    async def snoozed(job_id: int) -> Execution | None:
+    async def answered(job_id: int) -> Execution | None:
         execution_id = (await client.get(job_id)).last_execution_id
         found = await client.get_execution(execution_id) if execution_id else None
         return found if found and found.state.name in ("SNOOZED", "FAILED", "DEAD_LETTER") else None
 
     async with running(worker, [node], QUEUE=sender.queue) as program:
-        for task, settings in (("limited", {}), ("limited.once", {}), ("limited", {"at_most_once": True})):
-            job_id = await send(task, 58, **settings)
-            waiting = await eventually(partial(snoozed, job_id), "the worker has answered")
+        for task, at_most_once in (("limited", False), ("limited.once", False), ("limited", True)):
+            job = await client.create(task, payload=payload, queue=sender.queue, at_most_once=at_most_once)
+            waiting = await eventually(partial(answered, job.id), "the worker has answered")
             assert (waiting.state.name, waiting.attempts[0].error_class) == ("SNOOZED", "raftsched.UnknownField")
-            why = (await client.explain(job_id)).summary
-            assert "waits for a worker that knows all its fields" in why
-            assert "gift" in why
-            await client.cancel(job_id)
-        dead = await sender.dead_letter(await send("limited", 61))
-        assert (dead.error_class, "gift" in dead.error, len(dead.attempts)) == ("raftsched.UnknownField", True, 1)
+            why = (await client.explain(job.id)).summary
+            assert ("waits for a worker that knows all its fields" in why, "gift" in why) == (True, True), why
+            await client.cancel(job.id)
         assert not any(line.startswith("begin") for line in program.lines)
+
+
+@rule("W65")
+async def test_an_unknown_field_is_permanent_after_an_hour(start_cluster: StartCluster) -> None:
+    async with start_cluster() as cluster:
+        cluster.lease_only_at(None)
+        early, late = cluster.offer("limited", b'{"how":"succeed","gift":true}', 2, content_type="application/json")
+        early.scheduled_for_ms, late.scheduled_for_ms = (int(time.time() - 60 * age) * 1000 for age in (55, 61))
+        cluster.lease_to(cluster.connections[0], [early, late])
+        snooze, failure = await cluster.failure_of(early), await cluster.failure_of(late)
+        assert (snooze.snooze, snooze.retry_after_ms) == (True, 60_000)
+        assert (failure.permanent, failure.snooze, failure.error_class) == (True, False, "raftsched.UnknownField")
+        assert "gift" in failure.error
