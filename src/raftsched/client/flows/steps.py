@@ -461,7 +461,7 @@ class _Step:
             self._run.end(stop)
 
     def _end_without_result(self, why: child_pb2.StepError) -> NoReturn:
-        text = f"{self._identity} has taken effect, but its result is lost: {why.message}"
+        text = f"{self._identity} has taken effect, but its result is lost: {why.message}. Replay from that step"
         self._run.end(PlainFailure(text, permanent=True))
 
     def _last_completion(self, result: bytes, **outcome: Any) -> dedup_pb2.CompleteRequest:
