@@ -247,8 +247,15 @@ func (f *flow) begin(id callID) (*call, error) {
 	defer f.mu.Unlock()
 	// A call from inside another is refused below, and must not wait for its caller.
 	isInner := f.hasStepOrSpawn() && isInside((*call).perform, (*call).upload)
-	for !isInner && f.mustWait(id) {
-		f.changed.Wait()
+	if !isInner && f.mustWait(id) {
+		stop := context.AfterFunc(f.e.ctx, func() { f.locked(f.changed.Broadcast) })
+		defer stop()
+		for f.mustWait(id) {
+			if cause := context.Cause(f.e.ctx); cause != nil {
+				return nil, f.endLocked(cause)
+			}
+			f.changed.Wait()
+		}
 	}
 	switch entryType := id.entryType; {
 	case f.ended != nil:

@@ -157,8 +157,9 @@ func (c *call) leaveStep() {
 		o.end(c.turn)
 		o.handedOver, o.handedAt = o.handedOver+1, time.Now()
 	}
-	if len(c.steps) == 0 && len(c.order.queue) == 0 || !c.hasOverlapped() {
-		c.order.handedOver = 0
+	if len(c.steps) == 0 {
+		// A new series begins, unless the next remembered step is a sibling whose goroutine is late.
+		c.order.handedOver = min(c.order.handedOver, len(c.order.queue), 1)
 	}
 	if c.isBeside {
 		c.beside--
