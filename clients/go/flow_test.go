@@ -63,11 +63,16 @@ func (f *liveFlow) latest() *pb.Execution {
 
 func (f *liveFlow) replayAfter(class string) {
 	f.t.Helper()
+	f.replayFrom("", class)
+}
+
+func (f *liveFlow) replayFrom(entry, class string) {
+	f.t.Helper()
 	_, err := WaitResult[any](f.t.Context(), f.caller, f.job)
 	equal(f.t, errors.Is(err, ErrJobFailed), true)
 	letter := f.latest()
 	equal(f.t, letter.ErrorClass, class)
-	request := &pb.ReplayDeadLettersRequest{ExecutionIds: []uint64{letter.Id}}
+	request := &pb.ReplayDeadLettersRequest{ExecutionIds: []uint64{letter.Id}, FromEntry: entry}
 	must(pb.NewExecutionServiceClient(f.caller).ReplayDeadLetters(f.t.Context(), request))
 }
 
@@ -150,17 +155,19 @@ func TestAWaitNamesTheSameChildAfterACancel(t *testing.T) {
 	}).succeedsWith()
 }
 
-func TestALostResultDoesNotRepeatItsStep(t *testing.T) {
+func TestOnlyAReplayFromItsStepRepairsALostResult(t *testing.T) {
 	f := startFlow(t, func(ctx context.Context, f *liveFlow) error {
 		text, _ := RunStep(ctx, f.Execution, "large", func() (string, error) {
-			f.effects = append(f.effects, "large")
+			if f.effects = append(f.effects, "large"); len(f.effects) > 1 {
+				return "", nil
+			}
 			return strings.Repeat("a", maxStepBytes), nil
 		})
 		equal(t, text, "")
 		return nil
 	})
-	f.replayAfter("raftsched.ResultTooLarge")
-	f.succeedsWith("large")
+	f.replayFrom("large", "raftsched.ResultTooLarge")
+	f.succeedsWith("large", "large")
 }
 
 func TestAnIgnoredErrorOfASpawnsSequenceEndsTheRun(t *testing.T) {
