@@ -1,9 +1,8 @@
 """A flow's sleeps, and steps with a retry policy, against a real node with a simulated clock."""
 
 import asyncio
-import sys
 from collections.abc import Callable
-from datetime import datetime, timedelta
+from datetime import datetime
 from typing import Any
 
 import pytest
@@ -11,7 +10,6 @@ import pytest
 from raftsched.client import (
     Backoff,
     Context,
-    Execution,
     InvalidField,
     RetryAfter,
     RetryPolicy,
@@ -21,34 +19,7 @@ from raftsched.client import (
 from raftsched.client.flows import run, sleeps
 from raftsched.testing import LocalCluster
 from tests.unit.testing.conftest import MONDAY
-
-DAY = timedelta(days=1)
-THRICE = RetryPolicy(max_attempts=3, initial_backoff=60)
-
-
-class Service:
-    """Raises its errors in turn, and then succeeds. `calls_s` has the cluster's time of each call, from the start."""
-
-    def __init__(self, cluster: LocalCluster, *errors: BaseException) -> None:
-        self._cluster, self._errors = cluster, list(errors)
-        self.calls_s: list[float] = []
-
-    def call(self, retry: str = "ok") -> str:
-        self.calls_s.append((self._cluster.now - MONDAY).total_seconds())
-        assert sys.exception() is None
-        if self._errors:
-            raise self._errors.pop(0)
-        return retry
-
-
-def finish(cluster: LocalCluster, handler: Callable[[Context], Any], **job: Any) -> Execution:
-    app = Worker()
-    app.handler("flow")(handler)
-    cluster.raise_errors = False
-    cluster.add_worker(app)
-    created = cluster.client.create("flow", **job)
-    cluster.advance(4 * DAY)
-    return cluster.client.get_execution(cluster.client.get(created.id).last_execution_id)
+from tests.unit.testing.timed_flows import DAY, THRICE, Service, finish
 
 
 def test_sleeps_follow_the_clusters_clock(cluster: LocalCluster) -> None:

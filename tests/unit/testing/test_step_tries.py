@@ -11,7 +11,7 @@ import pytest
 from raftsched.client import Context, PermanentError, RetryPolicy, Snooze, Worker, current_context
 from raftsched.client.flows import sleeps
 from raftsched.testing import LocalCluster
-from tests.unit.testing.test_sleeps_and_retries import DAY, THRICE, Service, finish
+from tests.unit.testing.timed_flows import DAY, THRICE, Service, finish
 
 PATIENT = RetryPolicy(initial_backoff=DAY)
 
