@@ -95,6 +95,11 @@ def ship(context: Context) -> None:
     context.step("label", Path(context.json()["label"]).read_text)
 
 
+@app.handler("orders.nap")
+def nap(context: Context) -> None:
+    context.sleep(3600)
+
+
 @app.handler("orders.remind")
 def remind(context: Context) -> None:
     context.sleep(0, name="nap")

@@ -27,7 +27,7 @@ def test_a_waiting_one_off_job_is_described_alike_on_all_pages(visitor: Visitor,
 def test_the_overview_counts_and_lists_waiting_flows(visitor: Visitor, shop: Shop, name: str) -> None:
     shop.wait_for_highest_level()
     others = shop.get("load?linearizable=true")["waiting_flows"]
-    jobs = [shop.job(f"{name}-{action}", f"orders.{action}") for action in ("approve", "remind", "poll")]
+    jobs = [shop.job(f"{name}-{action}", f"orders.{action}") for action in ("approve", "nap", "poll")]
     for job in jobs:
         shop.run_of(job, "SNOOZED")
     visitor.open(shop.url)
@@ -35,7 +35,7 @@ def test_the_overview_counts_and_lists_waiting_flows(visitor: Visitor, shop: Sho
     expect(figure.locator("strong")).to_have_text(str(others + 2))
     visitor.check_accessibility()
     figure.click()
-    visitor.sees(f"{name}-approve", "Awaits signal", f"{name}-remind", "Sleeping")
+    visitor.sees(f"{name}-approve", "Awaits signal", f"{name}-nap", "Sleeping")
     expect(visitor.main.locator("tbody tr")).to_have_count(others + 2)
     expect(visitor.main).not_to_contain_text(re.compile(f"{name}-poll|Cancel all"))
 
