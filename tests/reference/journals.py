@@ -43,6 +43,7 @@ class Journals(Deployments):
     def _note_try(self, execution: Execution, *, has_failed: bool) -> None:
         if not execution.is_cancel_requested:
             execution.has_failing_step = has_failed
+            execution.has_failed |= has_failed
 
     def patch(self, execution: Execution, name: str) -> None:
         execution.family.journal.setdefault(("PATCH", name, 0), Entry("DONE"))

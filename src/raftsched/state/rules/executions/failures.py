@@ -177,9 +177,8 @@ def pause(context: ApplyContext, execution_key: bytes, execution_row: bytes, fai
     execution_row = rows.changed_execution(execution_row, started_ms=failure.started_ms, ended_ms=failure.ended_ms)
     status, retry_ms = FAIL[execution_row[_STATUS]], context.now_ms + failure.retry_after_ms
     schedule_retry(context, execution_key, execution_row, status, retry_ms, 0, failure.error)
-    standings.on_unsuccessful(
-        context, ExecutionBatch.of_rows([execution_key], context.executions.get_all([execution_key]))
-    )
+    paused = ExecutionBatch.of_rows([execution_key], context.executions.get_all([execution_key]))
+    standings.on_unsuccessful(context, paused, will_retry=True)
 
 
 def lose(
