@@ -15,7 +15,7 @@ from raftsched.state.queries.jobs import waiting_job_of_key
 from raftsched.state.queries.search.executions import dead_letters
 from raftsched.state.queries.search.progress import take
 from raftsched.store import keys, rows
-from raftsched.store.executions import superseded, trees
+from raftsched.store.executions import replay_choices, superseded, trees
 from raftsched.store.executions.replays import latest_replay
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table, key_rows
@@ -115,4 +115,5 @@ def _jobs_of_unreplayable(ctx: ExplainContext, namespace: str, group: str) -> se
         | in_cancelled_trees
         | {job for job in set(jobs.values()) if _is_cancelled_or_gone(ctx, job)}
         | {jobs[one] for one, row in found if superseded.reason(ctx.view, ExecutionReader(ctx.view), one, row)}
+        | {jobs[one] for one, row in found if replay_choices.refusal(ctx.view, one, row)}
     )
