@@ -23,12 +23,15 @@ _BY_NAME = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_O
 class Body:
     """A task's function and its handler name. `run` and `arun` have the handler signature (context, payload)."""
 
-    def __init__(self, function: Callable[..., Any], name: str) -> None:
+    def __init__(self, function: Callable[..., Any], name: str, around: Callable[..., Any] | None = None) -> None:
+        """`around` is a decorator for the function's calls."""
         self.function = function
         self.name = name
         self.signature = inspect.signature(function)
         by_name = all(parameter.kind in _BY_NAME for parameter in self.signature.parameters.values())
         self._call = function if by_name and _takes_names(function, self.signature) else self._call_positionally
+        if around is not None:
+            self._call = around(self._call)
 
     @LazyAttribute
     @delays_forks
@@ -48,12 +51,6 @@ class Body:
 
     def check_fields(self, payload: bytes) -> None:
         self.codec.check_fields(payload)
-
-    def decorated(self, decorator: Callable[[Callable[..., Any]], Callable[..., Any]]) -> "Body":
-        """Returns a copy that calls the function through the decorator."""
-        other = Body(self.function, self.name)
-        other._call = decorator(self._call)
-        return other
 
     def decode_result(self, result: bytes) -> Any:
         return self.codec.decode_result(result)

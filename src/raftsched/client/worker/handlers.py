@@ -145,7 +145,7 @@ class HandlerRegistry:
         self.check_name(body.name)
         mode = _mode(body.function, process=process, inline=inline)
         if mode is Mode.THREAD and hides_coroutine(body.function):
-            body = body.decorated(awaiting)
+            body = Body(body.function, body.name, awaiting)
         self._handlers[body.name] = Handler(
             body.name,
             body.arun if mode is Mode.ASYNC else body.run,
