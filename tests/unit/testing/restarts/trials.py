@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
-from raftsched import App, ChildFailed, PermanentError, RetryPolicy, WaitTimeout, current_context
+from raftsched import App, ChildFailed, PermanentError, RetryPolicy, Suspended, WaitTimeout, current_context
 from tests.unit.testing.restarts.plans import Action, Guarded, Send, Signal, Sleep, Spawn, Step, Together
 
 TRIES = 3
@@ -76,9 +76,7 @@ class Shop:
             run = _Run(self, trial)
             try:
                 await run.perform(self.trials[trial].plan)
-            except Exception:
-                raise
-            except BaseException:
+            except Suspended:
                 # The tasks of a killed worker do not live on.
                 for task in run.tasks:
                     task.cancel()
