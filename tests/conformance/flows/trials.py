@@ -151,6 +151,10 @@ class Trial:
             return ""
         may_snooze = place.is_step or not place.follows_failure
         accident = self._rng.choice(["down"] * 2 + ["snooze"] * may_snooze + ["broken"] * 2 * flow.may_break)
+        # Right after a step's last try, any error of the handler is permanent (J15).
+        stages_of_declines = {one.stage for one in flow.places.values() if one.answer == "declined"}
+        if accident == "down" and not place.is_step and place.stage in stages_of_declines:
+            return ""
         self.accidents[accident] += 1
         progress.accidents[progress.stage] += 1
         progress.is_disturbed = True
