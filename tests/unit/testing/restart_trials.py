@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from raftsched import App, ChildFailed, PermanentError, RetryPolicy, Suspended, WaitTimeout, current_context
-from tests.unit.testing.restarts.plans import Action, Guarded, Send, Signal, Sleep, Spawn, Step, Together
+from tests.unit.testing.restart_plans import Action, Guarded, Send, Signal, Sleep, Spawn, Step, Together
 
 TRIES = 3
 _POLICY = RetryPolicy(max_attempts=TRIES, initial_backoff=0.001, non_retryable_errors=[f"{__name__}.Declined"])

@@ -11,8 +11,8 @@ from raftsched.client.attempt.dedup import Calls
 from raftsched.client.flows import ordering
 from raftsched.client.flows.run import Run
 from raftsched.testing import LocalCluster
-from tests.unit.testing.restarts.plans import Action, Guarded, Planner, Send, Signal, Sleep, Step, Together
-from tests.unit.testing.restarts.trials import TRIES, Shop, Trial
+from tests.unit.testing.restart_plans import Action, Guarded, Planner, Send, Signal, Sleep, Step, Together
+from tests.unit.testing.restart_trials import TRIES, Shop, Trial
 
 
 @pytest.fixture

@@ -1,1 +1,0 @@
-"""Generated flows have the same effects wherever their worker restarts."""
