@@ -192,6 +192,9 @@ def test_a_timeout_without_a_limit_or_a_suspension_is_allowed(app: Worker, start
 
     async def flow(ctx: Context) -> None:
         await limited(lambda: ctx.asleep(0), 3600)
+        async with asyncio.timeout(60) as ended:
+            await asyncio.sleep(0)
+        assert not ended.expired()
         await limited(lambda: ctx.asleep(60), None)
 
     assert start(flow)(HOUR).state == "SUCCEEDED"

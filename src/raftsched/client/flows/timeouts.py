@@ -49,16 +49,21 @@ async def _has_timeout(task: asyncio.Future[Any] | None) -> bool:
             if frame is not None and frame.f_code is asyncio.wait_for.__code__:
                 if frame.f_locals["timeout"] is not None:
                     return True
-            elif any(isinstance(one, asyncio.Timeout) and one.when() is not None for one in _referents(coroutine)):
+            elif any(map(_is_ticking, _referents(coroutine))):
                 return True
         task = _notified_by(task)
     return False
 
 
+def _is_ticking(one: object) -> bool:
+    """A variable may still refer to a timeout whose block has ended. Only the `repr` shows that."""
+    return isinstance(one, asyncio.Timeout) and one.when() is not None and "[active]" in repr(one)
+
+
 def _coroutines(task: asyncio.Future[Any]) -> Iterator["CoroutineType[Any, Any, Any]"]:
-    """Yields the task's stack, from the outside in."""
+    """Yields the task's stack, from the outside in. A worker wraps its own coroutine in a `Sliced`."""
     coroutine: Any = task.get_coro() if isinstance(task, asyncio.Task) else None
-    while isinstance(coroutine, CoroutineType):
+    while hasattr(coroutine, "cr_await"):
         yield coroutine
         coroutine = coroutine.cr_await
 

@@ -105,3 +105,25 @@ async def test_a_handler_in_a_process_sleeps_and_retries_a_step(node: str) -> No
             await serving
         execution = await anext(client.executions(job))
         assert [entry.outcome async for entry in client.journal(execution.id)] == ["DONE", "FAILED"] * 2
+
+
+async def test_a_worker_sees_the_timeouts_of_a_handler(node: str) -> None:
+    app = Worker([node], queues=["limited"])
+
+    @app.handler("limited")
+    async def limited(context: Context) -> None:
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(2):
+                await context.with_retry(RetryPolicy(initial_backoff=3600)).astep("parse", int, "x")
+        async with asyncio.timeout(3600):
+            await context.await_(signal="go")
+
+    async with Client([node]) as client:
+        job = await client.create("limited", queue="limited")
+        serving = asyncio.create_task(app.serve())
+        try:
+            with pytest.raises(JobFailed, match="would never fire"):
+                await client.wait_value(job, timeout=DEADLINE_S)
+        finally:
+            app.stop()
+            await serving
