@@ -209,3 +209,56 @@ def test_a_thread_of_a_step_never_gets_the_runs_key_in_place_of_the_steps(cluste
     ended = finish(cluster, flow)
     assert (ended.state, keys) == ("DEAD_LETTER", [False, True])
     assert "pass it to the thread" in ended.error
+
+
+BRIEF = RetryPolicy(max_attempts=3, initial_backoff=0.2)
+
+
+@pytest.mark.usefixtures("real_pauses")
+def test_a_branch_that_goes_on_leaves_the_others_their_tries(cluster: LocalCluster) -> None:
+    declined, flaky, tries_before_mail = Service(cluster, PermanentError()), Service(cluster, OSError(), OSError()), []
+
+    async def flow(ctx: Context) -> None:
+        async def pay(name: str, card: Service) -> None:
+            try:
+                await ctx.astep(f"pay {name}", card.call)
+            except PermanentError:
+                await ctx.astep(f"mail {name}", lambda: tries_before_mail.append(len(flaky.calls_s)))
+
+        await asyncio.gather(pay("ada", flaky), pay("bob", declined))
+        await ctx.asleep(0)
+
+    assert (finish(cluster, flow, retry=BRIEF).state, tries_before_mail) == ("SUCCEEDED", [3])
+
+
+@pytest.mark.usefixtures("real_pauses")
+def test_a_pools_next_step_leaves_the_others_their_tries(cluster: LocalCluster) -> None:
+    flaky, has_begun, failed = Service(cluster, OSError(), OSError()), threading.Event(), []
+
+    def pay(name: str) -> None:
+        if name == "declined":
+            has_begun.wait()
+            raise PermanentError
+        if name == "flaky":
+            has_begun.set()
+            flaky.call()
+
+    def flow(ctx: Context) -> None:
+        with ThreadPoolExecutor(2) as pool:
+            paid = {name: pool.submit(ctx.step, name, pay, name) for name in ("declined", "flaky", "next")}
+        failed.extend(name for name, one in paid.items() if one.exception())
+
+    assert (finish(cluster, flow, retry=BRIEF).state, failed) == ("SUCCEEDED", ["declined"])
+
+
+@pytest.mark.usefixtures("real_pauses")
+def test_a_concurrent_compensation_ends_the_tries_too(cluster: LocalCluster) -> None:
+    hotel, car = Service(cluster, OSError()), Service(cluster, PermanentError())
+
+    async def flow(ctx: Context) -> None:
+        try:
+            await asyncio.gather(ctx.astep("hotel", hotel.call), ctx.astep("car", car.call))
+        except PermanentError:
+            await asyncio.gather(ctx.astep("cancel hotel", int), ctx.astep("cancel car", int))
+
+    assert (finish(cluster, flow, retry=PATIENT).state, len(hotel.calls_s)) == ("SUCCEEDED", 1)

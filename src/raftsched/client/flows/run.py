@@ -29,6 +29,7 @@ from raftsched.client.errors import (
     is_refusal,
 )
 from raftsched.client.flows import transactions
+from raftsched.client.flows.branches import Branches
 from raftsched.client.flows.failures import Failures
 from raftsched.client.flows.journal import CANCEL, SPAWN, STEP, WAIT, Identity, Journal, is_settled
 from raftsched.client.flows.ordering import Order
@@ -122,6 +123,7 @@ class Run:
         self._running: set[Operation] = set()
         # The steps among those that were in progress when another step's error reached the handler.
         self._siblings: set[Operation] = set()
+        self._branches = Branches()
         # The kind, and the key or name, of each spawn and step that is in progress or has succeeded.
         self.used: set[tuple[str, str | None]] = set()
 
@@ -204,9 +206,17 @@ class Run:
         """Notes the steps that are in progress when this step's error reaches the handler."""
         with self.lock:
             self._siblings.update(one for one in self._running if one.kind == "step" and one is not failed)
+            if self._siblings:
+                self._branches.note_error()
 
     async def _end_siblings(self, calls: Calls) -> None:
-        """The handler's call may be a compensation, which no try of an earlier step must overtake (J19)."""
+        """The handler's call may be a compensation, which no try of an earlier step must overtake (J19).
+
+        A branch's call is more often unrelated to those steps, so it leaves them all their tries, and waits for them.
+        """
+        if self._branches.has_caller():
+            await self.wait_for(calls, lambda operation: operation in self._siblings and operation.can_end)
+            return
         with self.lock:
             for operation in self._siblings:
                 operation.gives_up = True

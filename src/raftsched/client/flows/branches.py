@@ -1,0 +1,40 @@
+"""Tells the calls of a handler's independent branches from those that may compensate for all of them (rule J19).
+
+A *branch* is an asyncio task or a thread, other than the handler's own, that was running when a step's error reached
+the handler. One that starts later may be part of a compensation, as in a `gather` inside an `except` block.
+"""
+
+import asyncio
+import inspect
+import threading
+from weakref import WeakSet
+
+# The packages that call a handler.
+_CALLERS = ("raftsched.client.worker.", "raftsched.testing.")
+# The frames beyond these modules belong to the event loop's thread, and not to the current task.
+_LOOPS = ("asyncio.events", "asyncio.runners")
+
+
+class Branches:
+    """The branches of one run. It may include those of other runs, which never call this one."""
+
+    def __init__(self) -> None:
+        self._running: WeakSet[object] = WeakSet()
+
+    def note_error(self) -> None:
+        """Call when a step's error reaches the handler."""
+        self._running = WeakSet(threading.enumerate() if asyncio._get_running_loop() is None else asyncio.all_tasks())
+
+    def has_caller(self) -> bool:
+        """Whether the caller is in a branch."""
+        caller = threading.current_thread() if asyncio._get_running_loop() is None else asyncio.current_task()
+        return caller in self._running and not _is_called_by_worker()
+
+
+def _is_called_by_worker() -> bool:
+    frame = inspect.currentframe()
+    while frame is not None and (module := frame.f_globals.get("__name__", "")) not in _LOOPS:
+        if module.startswith(_CALLERS):
+            return True
+        frame = frame.f_back
+    return False
