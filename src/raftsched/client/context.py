@@ -155,11 +155,11 @@ class Context:
     def idempotency_key(self) -> str:
         """A key for the calling code's side effect: the step's own key inside a step, and else `run_idempotency_key`.
 
-        A step's key is the same for all its tries, runs and replays, until a replay forgets the step's result. While a
-        step runs, reading the key in a thread without the handler's context variables fails the execution permanently.
+        A step's key is the same for all its tries, runs and replays, until a replay forgets the step's result. Beside
+        concurrent steps, reading it in a thread without the handler's context variables fails the run permanently.
         """
         if self.family is not None and current_execution.get() is not self and self._block.batch.has_detailed_journals:
-            self.family.run.refuse_key_beside_step()
+            return self.family.run.key_for_bare_thread() or self.run_idempotency_key
         return step_key.get() or self.run_idempotency_key
 
     @property

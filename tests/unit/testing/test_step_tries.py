@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any
 
 import pytest
@@ -204,11 +205,25 @@ def test_a_thread_of_a_step_never_gets_the_runs_key_in_place_of_the_steps(cluste
 
         await ctx.astep("copies its context", asyncio.to_thread, read)
         await asyncio.get_running_loop().run_in_executor(None, read)
-        await ctx.astep("does not", lambda: asyncio.get_running_loop().run_in_executor(None, read))
+        in_pool = partial(asyncio.get_running_loop().run_in_executor, None, read)
+        await ctx.astep("does not, but runs alone", lambda: in_pool())
+        await asyncio.gather(ctx.astep("one", lambda: in_pool()), ctx.astep("of two", int))
 
     ended = finish(cluster, flow)
-    assert (ended.state, keys) == ("DEAD_LETTER", [False, True])
+    assert (ended.state, keys) == ("DEAD_LETTER", [False, True, False])
     assert "pass it to the thread" in ended.error
+
+
+def test_a_thread_never_takes_the_key_of_one_step_into_another(cluster: LocalCluster) -> None:
+    keys: list[str] = []
+
+    def flow(ctx: Context) -> None:
+        with ThreadPoolExecutor(1) as pool:
+            key = ctx.step("charge", lambda: pool.submit(lambda: ctx.idempotency_key).result())
+            pool.submit(ctx.step, "refund", keys.append, key).result()
+
+    ended = finish(cluster, flow)
+    assert (ended.state, "pass it to the thread" in ended.error, keys) == ("DEAD_LETTER", True, [])
 
 
 BRIEF = RetryPolicy(max_attempts=3, initial_backoff=0.2)

@@ -75,6 +75,8 @@ class Operation:
     is_pausing: bool = False
     # For a step: whether it must begin no further try (J19).
     gives_up: bool = False
+    # For a step that was called with the handler's context variables: its idempotency key, during a try.
+    key: str | None = None
     # Each is resolved when the operation ends, or clears one of the flags above.
     waiters: list[Future[None]] = field(default_factory=list)
     loop: asyncio.AbstractEventLoop | None = field(default_factory=asyncio._get_running_loop)
@@ -124,6 +126,8 @@ class Run:
         # The steps among those that were in progress when another step's error reached the handler.
         self._siblings: set[Operation] = set()
         self._branches = Branches()
+        # The threads without the handler's context variables that have got a step's key.
+        self._helpers: set[threading.Thread] = set()
         # The kind, and the key or name, of each spawn and step that is in progress or has succeeded.
         self.used: set[tuple[str, str | None]] = set()
 
@@ -182,6 +186,9 @@ class Run:
         """Begins any call of the handler. Raises if the run has ended."""
         if isinstance(calls, BlockingCalls):
             calls.refuse_event_loop()
+            if self._helpers and threading.current_thread() in self._helpers:
+                # It may have read the key for this call, and not for the step that was running.
+                self._end_for_unknown_key()
         # After a timeout around `asyncio.gather`, the handler continues before all steps have recorded their errors.
         await self.wait_for(calls, lambda operation: operation.has_failed or operation.is_pausing)
         if self._siblings and not (in_step.get() or self.is_closed):
@@ -191,16 +198,26 @@ class Run:
             # The call would make the cluster take the run's failures for handled.
             raise PermanentError("the handler has ended, so the tasks that it has left running can make no more calls")
 
-    def refuse_key_beside_step(self) -> None:
-        """Ends the run if the calling thread, which has none of its context variables, may work for a step (J16)."""
+    def key_for_bare_thread(self) -> str:
+        """Returns the step key for a thread that lacks the handler's context variables; empty for the run's (J16).
+
+        Such a thread works for the step that runs alone. If it may work for any of several, this ends the run.
+        """
         with self.lock:
-            has_step = any(operation.has_begun for operation in self._running)
-        if has_step and not in_step.get():
-            text = (
-                "this thread cannot tell which step's idempotency key it needs: read the key in the step's function"
-                " and pass it to the thread, or use run_idempotency_key"
-            )
-            self.end(PermanentError(text))
+            step = next((operation for operation in self._running if operation.has_begun), None)
+            if step is None or in_step.get():
+                return step_key.get()
+            if (key := step.key) is not None and not step.is_concurrent:
+                self._helpers.add(threading.current_thread())
+                return key
+        return self._end_for_unknown_key()
+
+    def _end_for_unknown_key(self) -> NoReturn:
+        text = (
+            "this thread cannot tell which step's idempotency key it needs: read the key in the step's function"
+            " and pass it to the thread, or use run_idempotency_key"
+        )
+        self.end(PermanentError(text))
 
     def mark_siblings(self, failed: Operation) -> None:
         """Notes the steps that are in progress when this step's error reaches the handler."""

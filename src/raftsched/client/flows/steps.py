@@ -16,6 +16,7 @@ from typing import Any, NoReturn
 
 from google.protobuf.message import Message
 
+from raftsched.client.attempt import current
 from raftsched.client.attempt.dedup import BlockingCalls, Calls, KeyBusy
 from raftsched.client.attempt.draining import Draining
 from raftsched.client.flows import sleeps, timeouts, transactions
@@ -244,6 +245,7 @@ class _Step:
         snooze = None
         while True:
             outside, outer_key = in_step.set(True), step_key.set(claim.step_key)
+            self._operation.key = None if current.running.get() is None else claim.step_key
             try:
                 if snooze is not None:
                     await self._pause_in_place(snooze)
@@ -270,6 +272,7 @@ class _Step:
             else:
                 return await self._store(value, codec, writes)
             finally:
+                self._operation.key = None
                 step_key.reset(outer_key)
                 in_step.reset(outside)
 
