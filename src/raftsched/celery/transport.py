@@ -21,6 +21,7 @@ from raftsched.celery.declarations import LazyDeclaration
 from raftsched.celery.jobs import NeedsParts
 from raftsched.celery.messages import Message
 from raftsched.celery.options import SCHEME, kombu_options, read_options
+from raftsched.client.attempt import current
 from raftsched.client.errors import InvalidField, PermissionDenied
 from raftsched.client.transport import request_ids
 
@@ -82,6 +83,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             return
         sends.guard.get()()
         if _REQUEST_ID not in properties:
+            current.note_send((message.get("headers") or {}).get("task") or "a Celery message", None)
             new_id = sends.next_request_id(self.connection.broker.request_ids.new)
             properties |= {_REQUEST_ID: new_id, revokes.SENT_PROPERTY: time.time()}
         stored = message | {"properties": {name: one for name, one in properties.items() if name not in _NOT_STORED}}
