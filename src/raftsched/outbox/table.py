@@ -146,14 +146,15 @@ def new_rows(specs: Sequence[JobSpec], namespace: str, request_id: str | None) -
 
     Raises InvalidField for an invalid job, so that the application learns of it while it can still roll back.
     """
-    if specs:
-        current.note_send(specs[0].handler, request_id)
     key = checked_request_id(request_id)
     keys = [row_request_id(key, position, len(specs)) for position in range(len(specs))]
     if keys and len(keys[-1]) > REQUEST_ID_MAX_LENGTH:
         max_length = REQUEST_ID_MAX_LENGTH - len(keys[-1]) + len(key)
         raise InvalidField(f"has {len(key)} characters; at most {max_length} are allowed", field="request_id")
-    return [_new_row(spec, namespace, one) for spec, one in zip(specs, keys, strict=True)]
+    rows = [_new_row(spec, namespace, one) for spec, one in zip(specs, keys, strict=True)]
+    if specs:
+        current.note_send(specs[0].handler, request_id)
+    return rows
 
 
 def row_request_id(request_id: str, position: int, count: int) -> str:
