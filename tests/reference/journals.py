@@ -112,8 +112,9 @@ class Journals(Deployments):
         entries = [] if start is None else [*family.journal.values()][start:]
         returned = {entry.signal for entry in entries}
         family.received -= returned
+        checks_payload = execution.has_new_payload or not family.journal
         for name, value in [*execution.signals.items()]:
-            if name in returned or (execution.has_new_payload and execution.sent_for[name] != execution.next_payload):
+            if name in returned or (checks_payload and execution.sent_for[name] != execution.next_payload):
                 del execution.signals[name]
                 is_of_other_run = execution.is_triggered and name in job.signals
                 if job.shared_signals.get(name) == (value, execution.sent_for[name]) and not is_of_other_run:

@@ -47,9 +47,14 @@ def preview_replay(view: View, execution: int, from_entry: str, *, afresh: bool 
     if from_entry:
         cut = journal_cuts.find(view, level_of(view), journal, _row_of(view, execution), from_entry)
         return _forgetting([stored.entry for stored in cut.forgotten], cut.signals)
-    if journal is None:
-        return PreviewReplayResponse()
-    return _preview_afresh(view, journal) if afresh else preview_plain_replay(view, record, journal)
+    preview = PreviewReplayResponse()
+    if journal:
+        preview = _preview_afresh(view, journal) if afresh else preview_plain_replay(view, record, journal)
+    if level_of(view) >= levels.CHOSEN_REPLAYS:
+        preview.outdated_signals += len(
+            replay_choices.outdated_early_signals(view, execution, _row_of(view, execution))
+        )
+    return preview
 
 
 def preview_plain_replay(view: View, record: ExecutionRecord, journal: StoredJournal) -> PreviewReplayResponse:

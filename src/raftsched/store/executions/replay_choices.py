@@ -3,7 +3,7 @@
 It only reads, so the replay and its preview share it. state/rules/children/replaying.py applies the result.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from shlex import quote
 
 from raftsched.internal.v1.journal_pb2 import StoredJournal
@@ -86,15 +86,38 @@ def forgotten_signals(
 
     These are the signals that its forgotten waits have `returned`, and those that were sent for another payload.
     """
-    job, family = rows.number_at(execution_row, rows.EXECUTION_JOB), families.of_execution(reader, journal.execution)
     digest, is_changed = next_digest(reader, journal, execution_row), has_new_payload(reader, journal, execution_row)
-    owners = [] if signal_rows.is_triggered(reader, journal.execution) else [0]
-    found = {}
+    return {
+        name: key
+        for name, key, sent_for in _signals_of(reader, journal.execution, execution_row)
+        if name in returned or (is_changed and sent_for != digest)
+    }
+
+
+def outdated_early_signals(reader: Reads, execution: int, execution_row: bytes) -> list[bytes]:
+    """Returns the keys of the signals for another payload, if the handler has failed before its first call.
+
+    Such a replay needs no choice, but must forget these signals too.
+    """
+    if keeps_payload(execution_row) or not (signals := [*_signals_of(reader, execution, execution_row)]):
+        return []
+    journal = journals.of_execution(reader, execution)
+    if (journal and journal.length) or journals.predates_journals(reader, journal.id if journal else execution):
+        return []
+    digest = signal_rows.job_digest(reader, rows.number_at(execution_row, rows.EXECUTION_JOB))
+    return [key for _, key, sent_for in signals if sent_for and sent_for != digest]
+
+
+def _signals_of(reader: Reads, execution: int, execution_row: bytes) -> Iterator[tuple[bytes, bytes, bytes]]:
+    """Yields the hashed name, the key and the payload's hash, if known, of each signal that was sent to the run."""
+    job = rows.number_at(execution_row, rows.EXECUTION_JOB)
+    if next(iter(families.scan_keys(reader, families.key_of(families.SIGNAL, job))), None) is None:
+        return
+    family = families.of_execution(reader, execution)
+    owners = [] if signal_rows.is_triggered(reader, execution) else [0]
     for owner in owners + ([family.id] if family else []):
         for name, key in signal_rows.keys_of(reader, job, owner).items():
             receiver = signal_rows.receiver_at(reader, key)
             is_copy = not owner and receiver and receiver.is_triggered
-            is_outdated = is_changed and not (receiver and receiver.payload_digest == digest)
-            if not is_copy and (is_outdated or name in returned):
-                found[name] = key
-    return found
+            if not is_copy:
+                yield name, key, receiver.payload_digest if receiver else b""

@@ -1,11 +1,17 @@
 """A replay from a step or a wait, and the warnings that lead to it, through real handlers."""
 
 import json
+import os
+import pty
 import re
+import sys
+from contextlib import redirect_stderr
+from dataclasses import replace
 
 import pytest
 
-from raftsched.client import InvalidField, RetryPolicy, SignalConflict
+from raftsched.cli.main import main
+from raftsched.client import InvalidField, JobSpec, Node, RetryPolicy, SignalConflict
 from raftsched.testing import LocalCluster
 from tests.unit.cli import flows
 from tests.unit.cli.flows import cli, repeated_by_replay, run, why
@@ -122,6 +128,22 @@ def test_no_signal_for_the_old_payload_counts_for_the_new_one(cluster: LocalClus
     assert [entry.value for entry in cluster.client.journal(2)] == ["a", "new", "b", "new", "new"]
 
 
+@pytest.mark.parametrize("options", ["", "--continue", "--afresh"])
+def test_an_early_signal_is_outdated_too_if_the_flow_has_made_no_call(cluster: LocalCluster, options: str) -> None:
+    flows.strict.send(["raise"]).signal("ok", "old")
+    cluster.run_until_idle()
+    assert not cli.run("dead-letter", "replay", "1", *options.split()).stderr
+    cluster.run_until_idle()
+    change_payload("await late, await ok, step pay")
+    cluster.client.signal(1, "late", "new")
+    assert "forgets 1 signal for the old payload" in cli.run("dead-letter", "replay", "2", *options.split()).stderr
+    cluster.run_until_idle()
+    why("WAITS_FOR_SIGNAL", "ok")
+    cluster.client.signal(1, "ok", "new")
+    cluster.run_until_idle()
+    assert [entry.value for entry in cluster.client.journal(3)] == ["new", "new", "pay"]
+
+
 def test_a_replay_from_a_wait_for_children_replays_the_handled_ones(cluster: LocalCluster) -> None:
     run(cluster, "spawn a fail, catch, step b, raise")
     assert repeated_by_replay(cluster, "1", "--from", "@1", "--yes") == ["b", "fail"]
@@ -164,3 +186,56 @@ def test_a_trigger_beside_a_dead_flow_leads_with_the_replay(cluster: LocalCluste
     cluster.run_until_idle()
     cluster.client.discard([2])
     assert not cli.run("job", "trigger", "1").stderr
+
+
+def answered_on_terminal(answer: bytes, *arguments: str) -> tuple[object, str]:
+    """Runs a command whose input and errors are a terminal. Returns its exit code, and what the terminal shows."""
+    keyboard, terminal = pty.openpty()
+    with (
+        open(keyboard, "r+b", buffering=0) as user,
+        open(terminal) as typed,
+        open(os.dup(terminal), "w") as screen,
+        pytest.MonkeyPatch.context() as patch,
+    ):
+        user.write(answer)
+        patch.setenv("RAFTSCHED_NODES", flows.ADDRESS)
+        patch.setattr(sys, "stdin", typed)
+        with redirect_stderr(screen), pytest.raises(SystemExit) as ended:
+            main(arguments)
+        print(end="\0", file=screen, flush=True)
+        shown = b""
+        while not shown.endswith(b"\0"):
+            shown += user.read(4096)
+    return ended.value.code, shown.decode()
+
+
+@pytest.mark.parametrize(("answer", "starts"), [(b"y\n", True), (b"n\n", False), (b"\n", False), (b"\x04", False)])
+def test_a_trigger_on_a_terminal_asks_before_it_repeats_steps(
+    cluster: LocalCluster, answer: bytes, starts: bool
+) -> None:
+    run(cluster, "step charge, raise")
+    code, shown = answered_on_terminal(answer, "job", "trigger", "1")
+    assert shown.index("dead-letter replay 1") < shown.index("steps: charge.") < shown.index("Start a new run? [y/N]")
+    cluster.run_until_idle()
+    assert (code == 0, flows.effects) == (starts, ["charge"] * (1 + starts))
+
+
+@pytest.mark.parametrize(("actions", "options"), [("step a", ""), ("raise", ""), ("step a, raise", "--json")])
+def test_a_trigger_asks_only_beside_a_dead_flow_and_never_with_json(
+    cluster: LocalCluster, actions: str, options: str
+) -> None:
+    run(cluster, actions)
+    code, shown = answered_on_terminal(b"n\n", *options.split(), "job", "trigger", "1")
+    assert (code, "new run?" in shown) == (0, False)
+
+
+def test_a_workflows_trigger_leads_with_the_replay_of_its_dead_flow(cluster: LocalCluster) -> None:
+    nightly = replace(flows.strict.prepare(["step charge", "raise"]).spec, cron="0 2 29 2 *")
+    cluster.client.create_workflow([Node("pay", nightly), Node("mail", JobSpec("mail"), depends_on=["pay"])])
+    assert not cli.run("workflow", "trigger", "1").stderr
+    cluster.advance(1)
+    assert answered_on_terminal(b"n\n", "workflow", "trigger", "1")[0] != 0
+    warning = cli.run("workflow", "trigger", "1").stderr
+    assert warning.index("dead-letter replay 1") < warning.index("finished steps: charge.")
+    cluster.advance(1)
+    assert flows.effects == ["charge", "charge"]
