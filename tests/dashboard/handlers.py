@@ -68,7 +68,7 @@ async def fulfil(context: Context) -> None:
     """Has a child that succeeds, one that fails, and one that waits for a signal."""
     broken = JobSpec("warehouse.step", payload={"missing": "weight"}, retry=RetryPolicy(max_attempts=1))
     await context.aspawn([JobSpec("warehouse.step"), broken, JobSpec("orders.approve")])
-    await context.await_()
+    await context.await_(allow_failures=True)
 
 
 @app.handler("orders.approve")

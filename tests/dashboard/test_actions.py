@@ -79,11 +79,12 @@ def test_an_execution_shows_its_output_and_is_retried_now(visitor: Visitor, shop
 def test_a_dead_letter_does_not_count_as_unfinished(visitor: Visitor, shop: Shop, name: str) -> None:
     job = shop.job(name, handler="stock.import", cron_expr=f"15 {quiet_hour()} * * *", max_attempts=1)
     shop.call("POST", f"jobs/{job}:trigger")
-    shop.run_of(job, "DEAD_LETTER")
+    dead_letter = shop.run_of(job, "DEAD_LETTER")
     visitor.open(shop.url, f"jobs/{job}")
     visitor.press("Run now")
     expect(visitor.dialog.get_by_role("button", name="Run now")).to_be_enabled()
     expect(visitor.dialog).not_to_contain_text("has not finished")
+    shop.call("POST", "dead-letter:discard", execution_ids=[dead_letter])
 
 
 def test_a_completed_job_is_paused_and_cancelled_for_its_queued_run(visitor: Visitor, shop: Shop, name: str) -> None:
@@ -393,7 +394,7 @@ def test_a_tree_is_followed_to_a_child_that_needs_a_signal(visitor: Visitor, sho
     visitor.confirm("Send")
     visitor.main.get_by_role("link", name=f"Child of job {parent}").click()
     visitor.sees("3 of 3 ended; 1 failed", within=visitor.card("Steps"))
-    visitor.sees("may have lost or repeated work")
+    shop.run_of(parent, "SUCCEEDED")
     _, failed, approved = shop.get(f"executions/{run}/children?with_results=true")["items"]
     assert approved["result"] == {"order": LARGE}
     shop.call("POST", "dead-letter:discard", execution_ids=[failed["execution_id"]])

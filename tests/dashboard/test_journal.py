@@ -140,6 +140,8 @@ def test_a_journal_is_explored_and_its_flow_started_over(visitor: Visitor, shop:
     visitor.sees("All steps and children run again", within=visitor.dialog)
     visitor.confirm("Replay")
     replay = shop.get(f"executions/{run}")["replayed_as"]
+    # The replay has forgotten the signal.
+    shop.call("POST", f"jobs/{job}:signal", signal="cancelled")
     until(lambda: shop.get(f"executions/{replay}")["status"] == "DEAD_LETTER", "the replay has failed too")
     old, new = (shop.get(f"executions/{one}/children?failed_only=true")["items"][0] for one in (run, replay))
     assert old["job_id"] != new["job_id"]

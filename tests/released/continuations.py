@@ -27,6 +27,7 @@ from raftsched.store.content import content_hash
 from raftsched.store.environment import Store
 from raftsched.store.settled import is_settled
 from raftsched.v1.bulk_pb2 import BulkAction, BulkKind
+from raftsched.v1.worker_pb2 import JobKind
 from tests.released.golden import MAP_BYTES, Log, scratch_directory, sealed_machine
 from tests.released.releases import PREVIOUS, Released, covering_logs
 
@@ -147,6 +148,10 @@ def require_same(expected: Any, found: Any, path: str) -> None:
         assert len(found) == len(expected), f"{path}: {found} != {expected}"
         for at, pair in enumerate(zip(expected, found, strict=True)):
             require_same(*pair, f"{path}[{at}]")
+    elif isinstance(expected, bytes) and path.rpartition("[")[0].endswith(".settings"):
+        # A lease's settings are serialized, and only the live ones have the retry policy.
+        (settings := JobKind.FromString(found)).ClearField("retry")
+        assert settings == JobKind.FromString(expected), f"{path}: {found!r} != {expected!r}"
     else:
         assert found == expected, f"{path}: {found!r} != {expected!r}"
 

@@ -34,6 +34,7 @@ EXCEPTIONS = {
     "unit/node/test_engine.py": {"time.monotonic() + 0.1": "a period in which nothing may happen"},
     "unit/outbox/contract.py": {"start_deadline=0.5": "a value that is refused"},
     "unit/raft/test_membership_changes.py": {"add(solo,": "a fake clock"},
+    "unit/testing/test_same_past.py": {'"_REACTION_S"': "it lengthens a pause"},
     "unit/testing/test_frozen_time.py": {
         "run_timeout=0.1": "it can only expire, in a script that imports nothing of the tests",
         "sent.result(0.05)": "it can only expire, in the same script",

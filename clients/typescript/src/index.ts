@@ -30,5 +30,5 @@ export type { Tls } from "./tls.js";
 export { bytes, type Decoder, json, text } from "./values.js";
 export type { ErrorHook, Logger, Middleware } from "./worker/handlers.js";
 export { type TestOptions, testExecution } from "./worker/testing.js";
-export { Worker, type WorkerOptions } from "./worker/worker.js";
 export { UnknownField } from "./worker/unknown-fields.js";
+export { Worker, type WorkerOptions } from "./worker/worker.js";

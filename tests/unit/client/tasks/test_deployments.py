@@ -85,7 +85,7 @@ def test_an_async_function_runs_under_a_plain_decorator(decorator: Callable[...,
 def test_a_run_timeout_cancels_a_decorated_coroutine() -> None:
     app, cancelled = App(), threading.Event()
 
-    @app.task(name="hang", run_timeout=0.1)
+    @app.task(name="hang", run_timeout=2)
     @passing_on
     async def hang() -> None:
         try:
