@@ -4,12 +4,15 @@ import asyncio
 import itertools
 import re
 from collections import Counter
+from collections.abc import Iterator
 from contextlib import suppress
+from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
 
-from raftsched.client import JobFailed, RaftschedError
+from raftsched.client import Client, JobFailed, RaftschedError
+from raftsched.model import levels
 from tests.cluster.harness import Cluster
 from tests.conformance.flows.batches import each_batch, run_on_node
 from tests.conformance.flows.directed import Flow, World, held
@@ -29,7 +32,7 @@ from tests.conformance.flows.scripts import (
     wait,
 )
 from tests.conformance.rules import rule
-from tests.waiting import eventually
+from tests.waiting import DEADLINE_S, eventually, until
 
 pytestmark = pytest.mark.cluster
 
@@ -37,6 +40,14 @@ GO = wait("go")
 PAY = block("try", step("card"), otherwise=[step("invoice")])
 PAY_ANYHOW = PAY | {"any": True}
 PATCH = block("patch", step("new"), name="change", otherwise=[step("old")])
+
+
+@pytest.fixture
+def own_node(tmp_path: Path) -> Iterator[Cluster]:
+    """The metrics name only the first few methods that a node serves, so a shared node may lack those of a flow."""
+    with Cluster(tmp_path / "cluster", nodes=1, session_ttl_ms=10_000).running() as cluster:
+        until(lambda: (status := cluster.status(1)) and status.level == levels.HIGHEST, "the highest level")
+        yield cluster
 
 
 def calls_so_far(cluster: Cluster) -> Counter[str]:
@@ -56,15 +67,17 @@ async def test_generated_flows_lose_and_double_no_work(interpreter: list[str], n
 @pytest.mark.suite("sdks")
 @rule("J1")
 async def test_a_chain_needs_calls_and_raft_entries_in_proportion_to_its_length(
-    world: World, interpreter: list[str], one_node: Cluster
+    interpreter: list[str], own_node: Cluster
 ) -> None:
+    client = Client([own_node.addresses[1]], timeout_s=DEADLINE_S)
+    world = World(client, own_node.addresses[1])
     names, child = [f"link{number}" for number in range(25)], world.define(ask("child"))
     script = [action for name in names for action in (step(name), spawn(name, child.name), wait(), RESULTS)]
-    async with world.worker(interpreter):
-        calls, index = calls_so_far(one_node), one_node.status(1).applied_index
+    async with client, world.worker(interpreter):
+        calls, index = calls_so_far(own_node), own_node.status(1).applied_index
         flow = await world.start(ask("run"), *script)
         assert await flow.notes() == ["run", *(note for name in names for note in (name, "child"))]
-        calls, entries = calls_so_far(one_node) - calls, one_node.status(1).applied_index - index
+        calls, entries = calls_so_far(own_node) - calls, own_node.status(1).applied_index - index
     runs = flow.asked.count("run")
     assert (calls["GetJournal"], calls["CheckWait"]) == (runs - 1, len(names) + runs - 1)
     assert calls["SpawnChildren"] == calls["Claim"] + calls["Complete"] + calls["BulkChangeKeys"] == 2 * len(names)
