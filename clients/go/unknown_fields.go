@@ -13,11 +13,8 @@ import (
 )
 
 const (
-	unknownFieldClass = "raftsched.UnknownField"
-	// For this long after its scheduled time, a job with an unknown field waits for a worker with newer code.
-	unknownFieldWait           = time.Hour
-	shortestUnknownFieldSnooze = 5 * time.Second
-	longestUnknownFieldSnooze  = time.Minute
+	unknownFieldClass  = "raftsched.UnknownField"
+	unknownFieldSnooze = 5 * time.Second
 )
 
 // decodeInput decodes a handler's payload. Its error is the attempt's outcome.
@@ -52,11 +49,7 @@ func decodeTaskInput[In any](e *Execution, payload []byte) (input In, err error)
 		return decodeInput[In](e, payload)
 	}
 	err = WithClass(fmt.Errorf("the payload does not fit %T: %w", input, err), unknownFieldClass)
-	waited := time.Since(e.ScheduledFor)
-	if waited >= unknownFieldWait {
-		return input, Permanent(fmt.Errorf("%w (the job has been due for over an hour)", err))
-	}
-	return input, snooze(err, min(max(waited/10, shortestUnknownFieldSnooze), longestUnknownFieldSnooze))
+	return input, snooze(err, unknownFieldSnooze)
 }
 
 // checkPayload decodes a payload without calling the handler. A type's UnmarshalJSON may panic.

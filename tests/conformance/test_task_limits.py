@@ -134,13 +134,12 @@ async def test_a_job_with_an_unknown_field_waits_unclaimed(worker: list[str], no
 
 
 @rule("W65")
-async def test_an_unknown_field_is_permanent_after_an_hour(start_cluster: StartCluster) -> None:
+async def test_an_unknown_field_is_snoozed_however_late_the_job_is(start_cluster: StartCluster) -> None:
     async with start_cluster() as cluster:
         cluster.lease_only_at(None)
-        early, late = cluster.offer("limited", b'{"how":"succeed","gift":true}', 2, content_type="application/json")
-        early.scheduled_for_ms, late.scheduled_for_ms = (int(time.time() - 60 * age) * 1000 for age in (55, 61))
-        cluster.lease_to(cluster.connections[0], [early, late])
-        snooze, failure = await cluster.failure_of(early), await cluster.failure_of(late)
-        assert (snooze.snooze, snooze.retry_after_ms) == (True, 60_000)
-        assert (failure.permanent, failure.snooze, failure.error_class) == (True, False, "raftsched.UnknownField")
-        assert "gift" in failure.error
+        (late,) = cluster.offer("limited", b'{"how":"succeed","gift":true}', 1, content_type="application/json")
+        late.scheduled_for_ms = int(time.time() - 86_400) * 1000
+        cluster.lease_to(cluster.connections[0], [late])
+        snooze = await cluster.failure_of(late)
+        assert (snooze.snooze, snooze.retry_after_ms, snooze.error_class) == (True, 5_000, "raftsched.UnknownField")
+        assert "gift" in snooze.error

@@ -50,6 +50,7 @@ STORED_STANDINGS = 9  # A recurring job has a row while an unsuccessful run coun
 DORMANT_RUNS = 9  # The unstarted runs of a dormant job wait outside the ready queue.
 KEPT_OVERLAP_SKIPS = 9  # Retention keeps the ticks that were skipped since a job's unfinished, newest execution fired.
 DETAILED_JOURNALS = 9  # A journal stores the keys, tries and order of steps, and the names of sleeps.
+UNKNOWN_FIELD_WAITS = 9  # An execution that workers refuse for an unknown field becomes a dead letter after an hour.
 CHOSEN_REPLAYS = 9  # A replay forgets no step unasked, never fakes a lost result, and drops outdated signals.
 FAILED_TRIES = 9  # The failed try of a step counts as a failure, and its success ends a streak of such failures.
 

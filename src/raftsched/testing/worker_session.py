@@ -70,11 +70,6 @@ class _RealTimePool(RunnerPool):
 class _LastingSession(Session):
     """A session that never lapses, like its counterpart on a node whose clock is frozen."""
 
-    node: LocalNode
-
-    def cluster_time_ms(self) -> int:
-        return self.node.now_ms
-
     def check_suspend(self) -> None:
         """Does nothing. A test that changes `time.monotonic` would look like a suspend of the machine."""
 
@@ -124,7 +119,6 @@ class WorkerSession:
             calls=self._calls,
             stop_on_lapse=False,
         )
-        self._session.node = self._node
         self._forwarders = asyncio.create_task(self._forward_to_node()), asyncio.create_task(self._forward_to_worker())
 
     async def lease(self) -> HandlerCall | None:

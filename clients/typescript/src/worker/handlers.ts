@@ -48,7 +48,7 @@ export class Handlers {
     try {
       return decodePayload(decoder, isCopying(decoder) ? payload : copyOf(payload), execution.job.contentType);
     } catch (error) {
-      throw refusal(error, execution.scheduledFor);
+      throw refusal(error);
     }
   }
 

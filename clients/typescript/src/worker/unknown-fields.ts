@@ -1,10 +1,8 @@
-/** Leaves a job whose payload has an unknown field to a worker with newer code, for an hour (rule W65). */
+/** Leaves a job whose payload has an unknown field to a worker with newer code (rule W65). */
 
 import { PermanentError, Snooze } from "../failures.js";
 
-const LONGEST_WAIT_MS = 3_600_000;
-const SHORTEST_SNOOZE_MS = 5_000;
-const LONGEST_SNOOZE_MS = 60_000;
+const SNOOZE_MS = 5_000;
 const CLASS = "raftsched.UnknownField";
 
 /** A payload's validation function throws this for a field that it does not know. The job waits for a newer worker. */
@@ -22,16 +20,11 @@ function isUnknownField(thrown: unknown): boolean {
 }
 
 /** Returns the outcome of an attempt whose payload its decoder has refused. */
-export function refusal(thrown: unknown, scheduledFor: Date): Error {
+export function refusal(thrown: unknown): Error {
   const text = `the payload does not fit the handler: ${thrown}`;
   if (!isUnknownField(thrown)) return new PermanentError(text);
-  const waitedMs = Date.now() - scheduledFor.getTime();
   // Zod's message is indented JSON, and `why` shows only the first line.
-  const line = text.replace(/\s+/g, " ");
-  const outcome =
-    waitedMs < LONGEST_WAIT_MS
-      ? new Snooze(Math.min(Math.max(waitedMs / 10, SHORTEST_SNOOZE_MS), LONGEST_SNOOZE_MS), line)
-      : new PermanentError(`${line} (the job has been due for over an hour)`);
+  const outcome = new Snooze(SNOOZE_MS, text.replace(/\s+/g, " "));
   outcome.name = CLASS;
   return outcome;
 }

@@ -127,7 +127,7 @@ def _awaiting_retry(
                 f"{subject} waits for a worker that knows all its fields, and is due again {when}: "
                 + error_line(latest[0].error),
                 "deploy the workers that know the field, or cancel the job if its sender is wrong; it becomes a dead"
-                " letter an hour after it was due",
+                " letter an hour after a worker first refused it",
                 f"execution get {record.id}",
                 until_ms=row.changed_ms,
                 error=latest[0].error,

@@ -18,7 +18,6 @@ from raftsched.client.context import Context
 from raftsched.client.messages.failure_reports import PlainFailure, Report
 from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.tasks.limits import TaskLimits
-from raftsched.client.tasks.unknown_fields import UNKNOWN_FIELD_CLASS, after_waiting
 from raftsched.client.worker.handlers import Handler
 from raftsched.client.worker.stopping import StoppingHandlers
 from raftsched.v1 import execution_pb2, worker_pb2
@@ -57,8 +56,6 @@ class LeaseOwner(Protocol):
     has_own_starts: bool
 
     def stop_by_s(self, grace_ms: int, /) -> float: ...
-
-    def cluster_time_ms(self) -> int: ...
 
     def lose_lease(self, block: "HeldLeaseBlock", index: int, /) -> None: ...
 
@@ -158,8 +155,6 @@ class HeldLeaseBlock(LeaseBlock):
     def fail(self, context: Context, ended_ms: int, report: Report) -> Report:
         """Buffers an attempt's failure or snooze, and returns it as the task's limits have changed it."""
         _, index = context.location
-        if report.snooze and UNKNOWN_FIELD_CLASS in report.classes:
-            report = after_waiting(report, self.session.cluster_time_ms() - self.scheduled_for_ms[index])
         if (limits := self.limits_of(index)) is not None:
             report = limits.enforce(report, context.attempt, is_claimed=index in self.claimed)
         self.ack_buffer.failed(self, self.ids[index], context.started_ms, ended_ms, report)

@@ -159,10 +159,6 @@ class Session:
         """The time at which handlers must stop, unless the session is renewed first."""
         return self.renewed_s + self._ttl_s - min(self._ttl_s * _MARGIN_FRACTION, _MAX_MARGIN_S)
 
-    def cluster_time_ms(self) -> int:
-        """Returns this machine's wall time, as an estimate of the cluster's. `raftsched.testing` overrides it."""
-        return time.time_ns() // 1_000_000
-
     def stop_by_s(self, grace_ms: int) -> float:
         """Returns when a handler with this grace time must stop, unless the session is renewed first."""
         return max(self.stop_at_s, self.renewed_s + grace_ms / 1000) if self.stop_on_lapse else math.inf

@@ -4,7 +4,7 @@ import asyncio
 import functools
 import threading
 from collections.abc import Callable
-from datetime import UTC, datetime
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -22,22 +22,35 @@ class Parcel(OldParcel):
     gift: bool = False
 
 
-@pytest.mark.parametrize("year", [2020, 2040])
+@pytest.mark.parametrize("late_s", [0, 86_400])
 @pytest.mark.parametrize("at_most_once", [False, True])
-def test_an_unknown_field_waits_an_hour_by_the_clusters_clock(year: int, at_most_once: bool) -> None:
+def test_an_unknown_field_waits_an_hour_from_the_first_refusal(late_s: int, at_most_once: bool) -> None:
     old = App()
 
     @old.task(name="pack", at_most_once=at_most_once)
     def pack(parcel: OldParcel) -> None:
         raise AssertionError(parcel)
 
-    with LocalCluster(old, now=datetime(year, 1, 1, tzinfo=UTC), raise_errors=False) as cluster:
-        job = cluster.client.create("pack", payload={"parcel": Parcel(order=7).model_dump()})
-        assert all(ran.snoozed for ran in cluster.advance(59 * 60))
+    def waits_an_hour() -> int:
+        cluster.advance(59 * 60)
+        waiting = cluster.client.get_execution(cluster.client.get(job.id).last_execution_id)
+        assert (waiting.state.name, len(waiting.attempts)) == ("SNOOZED", 2)
+        assert waiting.retry_time == waiting.attempts[-1].lease_time + timedelta(minutes=1)
         assert "parcel.gift: there is no such parameter or field" in cluster.client.explain(job.id).summary
         cluster.advance(2 * 60)
-        with pytest.raises(JobFailed, match=r"parcel\.gift.*due for over an hour"):
+        with pytest.raises(JobFailed, match=r"parcel\.gift"):
             pack.sent(job.id).result(0)
+        dead = cluster.client.get_execution(waiting.id)
+        assert (dead.state.name, dead.error_class) == ("DEAD_LETTER", "raftsched.UnknownField")
+        return dead.id
+
+    with LocalCluster(old, raise_errors=False) as cluster:
+        cluster.client.pause_queue("default")
+        job = cluster.client.create("pack", payload={"parcel": Parcel(order=7).model_dump()})
+        cluster.advance(late_s)
+        cluster.client.resume_queue("default")
+        cluster.client.replay([waits_an_hour()])
+        waits_an_hour()
 
 
 def passing_on(function: Callable[..., Any]) -> Callable[..., Any]:

@@ -28,9 +28,6 @@ class Lasting:
     def stop_by_s(self, _grace_ms: int, /) -> float:
         return math.inf
 
-    def cluster_time_ms(self) -> int:
-        return 0
-
     def lose_lease(self, _block: HeldLeaseBlock, _index: int, /) -> None:
         raise AssertionError("the ack buffer ends no lease")
 
