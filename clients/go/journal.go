@@ -149,11 +149,6 @@ func (j *journal) hasEntriesAhead(concurrent bool) bool {
 	})
 }
 
-// hasWaitAhead reports whether the earlier runs have made a wait that this run has yet to reach.
-func (j *journal) hasWaitAhead() bool {
-	return slices.ContainsFunc(j.entries[j.beyond:], func(entry *pb.JournalEntry) bool { return entry.Type == waitEntry })
-}
-
 // checkPatches refuses a new call after an unreached patch from after the given time, unless the run has shown that it
 // takes the patch's branch anyway.
 func (j *journal) checkPatches(id callID, since time.Time) *mismatch {

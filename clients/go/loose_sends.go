@@ -29,9 +29,9 @@ func checkLooseSend(ctx context.Context, request any) error {
 		if err := f.read(); err != nil {
 			return err
 		}
-		var hasWaitAhead bool
-		f.locked(func() { hasWaitAhead = f.journal.hasWaitAhead() })
-		if hasWaitAhead {
+		var isRepeat bool
+		f.locked(func() { isRepeat = f.journal.hasEntriesAhead(false) })
+		if isRepeat {
 			return f.end(looseSendError(task))
 		}
 	}
@@ -72,6 +72,6 @@ func (f *flow) mayBeInCall() bool {
 }
 
 func looseSendError(task string) error {
-	return Permanent(fmt.Errorf("the handler sends the task %q outside a step, and would send it again after each wait "+
-		"or sleep: send it inside a step, with RunStep, or give it a RequestID", task))
+	return Permanent(fmt.Errorf("the handler sends the task %q outside a step, and would send it again after each wait, "+
+		"retry or restart: send it inside a step, with RunStep, or give it a RequestID", task))
 }

@@ -414,6 +414,10 @@ async def test_a_job_is_sent_once_or_the_flow_is_refused(world: World, interpret
         await refusal(flow, name)
         assert await count(name) == 0
 
+        flow = await world.start(step("charge"), send(name := next(names)), step("ship"), ask("end"), end=["down"])
+        assert name in (await flow.dead_letter()).error
+        assert (await count(name), flow.asked) == (1, ["charge", "ship", "end"])
+
 
 @rule("J18")
 @pytest.mark.parametrize("order", ["cab", "bca"])

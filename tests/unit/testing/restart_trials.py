@@ -29,6 +29,8 @@ class Trial:
     # By the name of the step, the child or the send. A step's effect is deduplicated by its idempotency key.
     effects: Counter[str] = field(default_factory=Counter)
     tries: Counter[str] = field(default_factory=Counter)
+    # By the name of a loose send, the number of all tries before it was first made.
+    tries_before: dict[str, int] = field(default_factory=dict)
     keys: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     # The steps that may or may not take effect, depending on which branch ends first.
     racing: set[str] = field(default_factory=set)
@@ -111,6 +113,10 @@ class _Run:
                 case Send(name, way):
                     request_id = None if way == "loose" else f"{self._index}-{name}"
                     await self._note.using(request_id=request_id).asend(self._index, name)
+                    # Like a step's function, a send is repeated if its run ends before the journal has a later entry.
+                    tries = self._trial.tries.total()
+                    if way == "loose" and self._trial.tries_before.setdefault(name, tries) < tries:
+                        self._trial.faults.append(f"{name} is sent again after a later step")
                 case Together():
                     await self._together(action)
                 case Guarded():

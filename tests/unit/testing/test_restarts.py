@@ -76,7 +76,10 @@ def faults_of(cluster: LocalCluster, shop: Shop, plan: list[Action]) -> Iterator
     expected = run_trial(cluster, shop, whole := Trial(plan, None))
     yield from whole.faults
     for point in range(1, whole.points + 1):
-        if (outcome := run_trial(cluster, shop, trial := Trial(plan, point))) != expected:
+        state, effects = outcome = run_trial(cluster, shop, trial := Trial(plan, point))
+        # Every plan waits after its loose sends, and so is refused. A restart after such a send has it refused sooner.
+        is_refused_sooner = trial.tries_before and state == expected[0] and set(effects) < set(expected[1])
+        if outcome != expected and not is_refused_sooner:
             trial.faults.append(f"the outcome is {outcome}, and not {expected}")
         yield from (f"after a restart at the point {point}, {fault}" for fault in trial.faults)
 
@@ -86,6 +89,11 @@ def faults_of(cluster: LocalCluster, shop: Shop, plan: list[Action]) -> Iterator
 def test_a_restart_at_any_point_changes_no_effect(cluster: LocalCluster, shop: Shop, seed: int) -> None:
     plan = Planner(seed).plan()
     assert next(faults_of(cluster, shop, plan), None) is None, plan
+
+
+def test_a_restart_repeats_no_send_between_steps(cluster: LocalCluster, shop: Shop) -> None:
+    plan: list[Action] = [Step("charge", "works"), Send("receipt", "loose"), Step("ship", "flaky"), Sleep("")]
+    assert next(faults_of(cluster, shop, plan), None) is None
 
 
 def test_a_later_run_with_another_winner_is_noticed(

@@ -253,6 +253,18 @@ def test_a_loose_send_before_a_remembered_wait_is_not_made(cluster: LocalCluster
     assert (start(flow)(HOUR).state, cluster.jobs("receipt")) == ("DEAD_LETTER", [])
 
 
+def test_a_retry_does_not_repeat_a_loose_send(cluster: LocalCluster, start: Start, send: Any) -> None:
+    def flow(ctx: Context) -> None:
+        ctx.step("charge", int)
+        send()
+        ctx.step("ship", int)
+        raise ConnectionError
+
+    ended = start(flow)(HOUR)
+    assert (ended.state, len(cluster.jobs("receipt"))) == ("DEAD_LETTER", 1)
+    assert "sends receipt outside of a step" in ended.error
+
+
 def test_other_sends_are_made_once(cluster: LocalCluster, start: Start, send: Any) -> None:
     errors = [ConnectionError(), ConnectionError()]
 

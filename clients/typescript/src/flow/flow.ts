@@ -68,8 +68,7 @@ export class Flow {
     run.looseSend = handler;
     if (!run.settings.hasEntries) return undefined;
     return run.read().then(() => {
-      const wait = run.journal.waitAhead();
-      if (wait) throw run.endForLooseSend(wait);
+      if (run.journal.hasEntriesAhead(false)) throw run.endForLooseSend();
     });
   }
 

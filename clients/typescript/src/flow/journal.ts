@@ -24,7 +24,6 @@ export class Journal {
   #checked = 0;
   /** The entries that a run with the same path will reach. */
   readonly #path: readonly JournalEntry[];
-  readonly #waits: readonly JournalEntry[];
   /** The position of the first step that is unsettled, and whose function may therefore run again. */
   readonly #firstOpen: number;
   /** Once `unknownPatch` has found none, it never will. */
@@ -33,7 +32,6 @@ export class Journal {
   constructor(entries: readonly JournalEntry[]) {
     this.#entries = entries;
     this.#path = entries.filter((entry) => !mayBeSkipped(entry));
-    this.#waits = entries.filter(({ type }) => type === Type.WAIT);
     this.#firstOpen = entries.find((entry) => entry.type === Type.STEP && !isSettled(entry))?.position ?? Infinity;
     this.#byIdentity = new Map(entries.map((entry) => [identityOf(entry), entry]));
   }
@@ -59,11 +57,6 @@ export class Journal {
   /** Whether the entry is a nested, handled failure, and all steps that may have called it are settled. */
   isInSettledCall({ nested, handled, position }: JournalEntry): boolean {
     return nested && handled && position < this.#firstOpen;
-  }
-
-  /** Returns a wait of the earlier runs that this run has not reached. */
-  waitAhead(): JournalEntry | undefined {
-    return this.#waits.findLast(({ position }) => !this.#reached.has(position));
   }
 
   /** Whether earlier runs have come further than this one. A step in progress may reach any entry. */

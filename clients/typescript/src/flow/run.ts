@@ -141,7 +141,7 @@ export class Run {
     const patch = !entry && this.journal.unknownPatch(Date.now());
     if (patch) this.end(new Snooze(OLD_CODE_SNOOZE_MS, `this worker's code lacks ${describe(patch)}`));
     if (this.ended) throw this.ended;
-    if (call.type === JournalEntryType.WAIT && this.looseSend !== undefined) throw this.endForLooseSend(call);
+    if (call.type === JournalEntryType.WAIT && this.looseSend !== undefined) throw this.endForLooseSend();
     if (isNewStage) this.settings.onAttemptsReset?.();
     return { entry };
   }
@@ -154,11 +154,12 @@ export class Run {
     return this.end(isOldCode ? new Snooze(OLD_CODE_SNOOZE_MS, text) : new JournalMismatch(text));
   }
 
-  /** Applies rule J17 to a run that has a loose send before this wait. */
-  endForLooseSend(wait: Call): unknown {
-    const problem = `the handler sends "${this.looseSend}" outside a step, and starts again after ${describe(wait)}`;
+  /** Applies rule J17 to a loose send that two runs would make. */
+  endForLooseSend(): unknown {
+    const problem = `the handler sends "${this.looseSend}" outside a step`;
+    const harm = "would send it again after each wait, retry or restart";
     const advice = "send it inside execution.step, or give the send a requestId";
-    return this.end(new PermanentError(`${problem}, so the job would be sent again: ${advice}`));
+    return this.end(new PermanentError(`${problem}, and ${harm}: ${advice}`));
   }
 
   log(text: string): void {

@@ -78,7 +78,6 @@ class Journal:
             (position for position, entry in enumerate(entries) if entry.type == STEP and not is_settled(entry)),
             len(entries),
         )
-        self._last_wait = max((position for position, entry in enumerate(entries) if entry.type == WAIT), default=-1)
         # Once `unknown_patch` has found none, it never will.
         self._knows_patches = False
 
@@ -101,10 +100,6 @@ class Journal:
         """Whether an earlier run got further than this run has so far. A step in progress may reach any entry."""
         positions = range(len(self._entries)) if is_concurrent else self._path
         return bool(positions) and self._furthest < positions[-1]
-
-    @property
-    def has_wait_ahead(self) -> bool:
-        return self._furthest < self._last_wait
 
     def unknown_patch(self, is_recent: Callable[[JournalEntry], bool]) -> JournalEntry | None:
         """Returns a recent, unreached patch, unless the run has shown that it takes the patch's branch anyway."""

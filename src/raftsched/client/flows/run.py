@@ -171,14 +171,13 @@ class Run:
             self._refuse(self._refusal)
         if self._refusal is None:
             self.loose_send = handler
-            if self.journal.has_wait_ahead:
+            if self.journal.has_entries_ahead(is_concurrent=False):
                 self._end_for_loose_send()
 
     def _end_for_loose_send(self) -> NoReturn:
         text = (
-            f"This flow sends {self.loose_send} outside of a step, and waits afterwards. The code before a wait runs"
-            " again, and would repeat the send. Send it in a step, as in ctx.step('name', task.send, ...), or give it a"
-            " request id."
+            f"This flow sends {self.loose_send} outside of a step, and would send it again after each wait, retry or"
+            " restart. Send it in a step, as in ctx.step('name', task.send, ...), or give it a request id."
         )
         self.end(PermanentError(text))
 
