@@ -2,7 +2,7 @@
 
 import random
 
-from raftsched.model.retry import RETURNED_CLASS, SHUTDOWN_CLASS
+from raftsched.model.retry import RETURNED_CLASS, SHUTDOWN_CLASS, UNKNOWN_FIELD_CLASS
 from tests.sim.actors.worker_state import LeasedExecution, Result
 from tests.sim.world.timeline import MILLISECOND_US, SECOND_US
 
@@ -62,7 +62,7 @@ def outcome(leased: LeasedExecution, rng: random.Random, *, ended_ms: int, clust
     if handler == "snoozing" and rng.random() < 0.5:
         result.succeeded, result.snoozes = False, True
         result.retry_after_ms = rng.randint(1, LONGEST_DELAY_MS)
-        result.error_class = SHUTDOWN_CLASS if leased.token % 2 else ""
+        result.error_class = SHUTDOWN_CLASS if leased.token % 2 else UNKNOWN_FIELD_CLASS if spread % 2 else ""
         if leased.token % 6 == 0:
             result.error_class, result.retry_after_ms = RETURNED_CLASS, 1
     elif fails:
