@@ -129,15 +129,16 @@ def test_a_signal_to_a_job_goes_to_its_scheduled_run_and_is_refused_among_trigge
     node.refused(InvalidField, approve(parent))
 
 
-def test_a_replay_with_another_payload_keeps_its_signals_with_a_warning(node: Node) -> None:
+@pytest.mark.parametrize("node_level", [levels.LOWEST, levels.CHOSEN_REPLAYS])
+def test_a_replay_with_another_payload_forgets_an_early_signal_or_else_warns(node: Node, node_level: int) -> None:
     parent = Parent(node)
     node.do(approve(parent))
     node.fail(parent.token, [parent.id], permanent=True)
     node.do(update(node, parent.job, payload=b"999"))
     node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_id(parent.id)))
     parent.lease()
-    assert parent.check(signal="ok") == WAIT_OUTCOME_DONE
-    assert "another payload" in warning(parent)
+    expected = (WAIT_OUTCOME_DONE, True) if node_level == levels.LOWEST else (WAIT_OUTCOME_SUSPEND, False)
+    assert (parent.check(signal="ok"), "another payload" in warning(parent)) == expected
 
 
 def test_a_strict_handler_may_poll_for_a_signal_that_it_has_got_but_not_wait_again(node: Node) -> None:
