@@ -2358,8 +2358,8 @@ func (x *FailedStep) GetScheduledFor() *timestamppb.Timestamp {
 
 type ListFailureGroupsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// If the filter has no states, it selects the executions that wait for a retry, and the dead letters that were
-	// neither replayed nor discarded.
+	// If the filter has no states, it selects the executions that wait for a retry or are retrying a step, and the dead
+	// letters that were neither replayed nor discarded.
 	Filter *ExecutionFilter `protobuf:"bytes,1,opt,name=filter,proto3" json:"filter,omitempty"`
 	// The maximum number of groups on a page, 1–1,000; 100 when 0.
 	PageSize  uint32       `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`

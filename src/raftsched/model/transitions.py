@@ -81,6 +81,8 @@ EXECUTION_TRANSITIONS: dict[tuple[ExecutionState, Event], ExecutionState] = {
 TERMINAL: frozenset[ExecutionState] = frozenset(
     {ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED}
 )
+# The states in which a worker holds the lease.
+IN_FLIGHT = (ExecutionState.LEASED, ExecutionState.RUNNING)
 
 # Sequences of events that one command applies together. A handler that ends before it was reported as started passes
 # through RUNNING. An execution that has lost too many leases is treated as started and failed, because its handler may

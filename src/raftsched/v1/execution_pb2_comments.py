@@ -116,7 +116,7 @@ COMMENTS = {
     'raftsched.v1.FailedStep': "A workflow's step in a FailureGroup.",
     'raftsched.v1.FailedStep.workflow_name': 'Empty for a workflow without a name.',
     'raftsched.v1.FailedStep.scheduled_for': "The tick of the step's newest execution in the group.",
-    'raftsched.v1.ListFailureGroupsRequest.filter': 'If the filter has no states, it selects the executions that wait for a retry, and the dead letters that were neither replayed nor discarded.',
+    'raftsched.v1.ListFailureGroupsRequest.filter': 'If the filter has no states, it selects the executions that wait for a retry or are retrying a step, and the dead letters that were neither replayed nor discarded.',
     'raftsched.v1.ListFailureGroupsRequest.page_size': 'The maximum number of groups on a page, 1–1,000; 100 when 0.',
     'raftsched.v1.ListFailureGroupsRequest.ranked': 'Asks for a single page with the largest groups, each counted over all executions. A node can do that if the filter has only a namespace, queue, handler, group and times. It then sets `totals`, and otherwise ignores this field.',
     'raftsched.v1.ListFailureGroupsRequest.payload_previews': "Sets the payload_preview of each group's example.",

@@ -11,7 +11,7 @@ from raftsched.api.search.search_page import SearchPage, execution_progress
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.model.error_patterns import cause_line
 from raftsched.model.failure_groups import GROUP_ID_LENGTH, LINE_MAX_LENGTH
-from raftsched.model.transitions import ExecutionState
+from raftsched.model.transitions import IN_FLIGHT, ExecutionState
 from raftsched.state.queries.executions import execution_record
 from raftsched.state.queries.failure_groups import Grouper
 from raftsched.state.queries.failure_table import Ranking, can_rank
@@ -21,7 +21,7 @@ from raftsched.state.queries.search.matchers import FAILURE_COST, LOOKUP_COST
 from raftsched.store import keys, rows
 from raftsched.store.environment import Store, View
 from raftsched.store.executions import index as execution_index
-from raftsched.store.executions.failures import Failure, failure_of
+from raftsched.store.executions.failures import Failure, failure_of, has_failing_step
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs.step_names import step_name
 from raftsched.v1 import execution_pb2
@@ -29,6 +29,13 @@ from raftsched.v1.execution_pb2 import ExecutionFilter, FailureGroup, ListFailur
 
 # The most handlers, steps and workers that a group names.
 _MAX_NAMED = 10
+# The states in which a failure can be unresolved. A leased execution counts only while a step is being retried.
+_UNRESOLVED = (
+    execution_pb2.EXECUTION_STATE_FAILED,
+    execution_pb2.EXECUTION_STATE_DEAD_LETTER,
+    execution_pb2.EXECUTION_STATE_LEASED,
+    execution_pb2.EXECUTION_STATE_RUNNING,
+)
 
 
 class FailureListing:
@@ -81,7 +88,7 @@ class FailureListing:
         with store.read() as view:
             state = view.state()
         if not wanted.states:
-            wanted.states.extend((execution_pb2.EXECUTION_STATE_FAILED, execution_pb2.EXECUTION_STATE_DEAD_LETTER))
+            wanted.states.extend(_UNRESOLVED)
             wanted.unresolved = True
         page = SearchPage[FailureGroup, int](
             lambda view, position: executions.newest_first(view, wanted, position, only_failed=True),
@@ -105,6 +112,9 @@ class FailureListing:
 
     def _count(self, view: View, execution: int, execution_row: bytes) -> FailureGroup | None:
         """Adds a failed execution to its failure group. Returns the group if it is new, and None otherwise."""
+        is_leased = execution_row[rows.EXECUTION_STATUS] in IN_FLIGHT
+        if is_leased and not (self._request.filter.states or has_failing_step(execution_row)):
+            return None
         failure = failure_of(view, execution, execution_row)
         if failure is None:
             return None

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import JobNotFound, JobStateForbids
-from raftsched.model.transitions import ExecutionState
+from raftsched.model.transitions import IN_FLIGHT, ExecutionState
 from raftsched.state.commands.cancel import apply_cancel_job
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import JobChanged
@@ -41,7 +41,6 @@ SLICE_ROWS = 500
 # The most executions that DeleteJob itself removes. It is small because one entry may delete thousands of jobs.
 FIRST_SLICE_ROWS = 10
 _STATUS = rows.EXECUTION_STATUS
-_LEASED_STATES = (ExecutionState.LEASED, ExecutionState.RUNNING)
 
 # The rows, by key, of deleted jobs' executions that `batch` will remove. With None, they are removed at once.
 Deferred = dict[bytes, bytes] | None
@@ -82,7 +81,7 @@ def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob, defe
         *in_flight,
         *(execution for one in predecessor_jobs for execution in one.in_flight),
     ):
-        if execution_row[_STATUS] in _LEASED_STATES:
+        if execution_row[_STATUS] in IN_FLIGHT:
             raise JobStateForbids(
                 "an execution of the job is leased or running; cancel it or wait for it to finish",
                 job=str(command.job),

@@ -15,7 +15,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from raftsched.model.handler_sets import SHELL_HANDLER
-from raftsched.model.transitions import ExecutionState
+from raftsched.model.transitions import IN_FLIGHT, ExecutionState
 from raftsched.state.queries.failure_groups import Grouper
 from raftsched.state.queries.jobs import get_profile, interned_id
 from raftsched.state.queries.search.matchers import ExecutionMatcher
@@ -24,7 +24,7 @@ from raftsched.store.arrays import Ints, Mask
 from raftsched.store.environment import View
 from raftsched.store.executions import index as execution_index
 from raftsched.store.executions import shared_attempts
-from raftsched.store.executions.failures import failure_among
+from raftsched.store.executions.failures import failure_among, has_failing_step
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.v1.execution_pb2 import ExecutionFilter
 
@@ -115,7 +115,8 @@ class FailureTable:
             index = view.state().applied_index
             dead, dead_bitmaps = execution_index.ids_in(view, ExecutionState.DEAD_LETTER)
             retrying, retry_bitmaps = execution_index.ids_in(view, ExecutionState.FAILED)
-        present = np.sort(np.concatenate((2 * dead + 1, 2 * retrying)), kind="stable")
+            in_place, leased = _with_failing_steps(view)
+        present = np.sort(np.concatenate((2 * dead + 1, 2 * retrying, 2 * in_place)), kind="stable")
         known = self.columns["key"]
         is_kept, missing = _is_in_sorted(known, present), present[~_is_in_sorted(present, known)]
         changeable = known[is_kept & self.columns["may_change"]]
@@ -126,7 +127,10 @@ class FailureTable:
         columns = _merged(self.columns, is_kept, fresh)
         if len(workers) > max(len(self.workers), _MAX_UNUSED_WORKERS):
             workers = {crc: workers[crc] for crc in np.unique(columns["worker"]).tolist()}
-        cost = _FAILURE_COST * len(wanted) + _BITMAP_COST * (dead_bitmaps + retry_bitmaps) + len(present) // 5
+        cost = (
+            _FAILURE_COST * len(wanted) + _BITMAP_COST * (dead_bitmaps + retry_bitmaps)
+        cost += (len(present) + leased) // 5
+        )
         rechecked_until = again.item(-1) if len(again) else 0
         return FailureTable(columns, workers, index, max(0, len(missing) - limit), rechecked_until, cost)
 
@@ -177,6 +181,17 @@ class FailureTable:
         )
 
 
+def _with_failing_steps(view: View) -> tuple[Ints, int]:
+    """Returns the leased executions whose steps are being retried, and the number of all leased executions."""
+    leased = np.sort(np.concatenate([execution_index.ids_in(view, state)[0] for state in IN_FLIGHT]))
+    parts = [leased[:0]]
+    for start in range(0, len(leased), _BATCH):
+        view.pace.give_way()
+        found, _ = ExecutionReader(view).find(leased[start : start + _BATCH])
+        parts.append(found.ids[found.causes & rows.FAILING_STEP != 0])
+    return np.concatenate(parts), len(leased)
+
+
 def _is_in_sorted(values: Ints, among: Ints) -> Mask:
     if not len(among):
         return np.zeros(len(values), np.bool_)
@@ -206,7 +221,8 @@ def _rows(read: _Read, wanted: Ints, start: int, workers: dict[int, str]) -> lis
         for key, row, its_attempts in zip(row_keys[exists].tolist(), found.rows(), attempts, strict=True):
             view.pace.give_way()
             state = ExecutionState.DEAD_LETTER if key & 1 else ExecutionState.FAILED
-            if row[rows.EXECUTION_STATUS] != state or execution_index.is_resolved(row):
+            status = ExecutionState.FAILED if has_failing_step(row) else row[rows.EXECUTION_STATUS]
+            if status != state or execution_index.is_resolved(row):
                 continue
             if (packed := row[rows.EXECUTION_PROFILE]) not in of_profile:
                 profile = get_profile(view, packed)

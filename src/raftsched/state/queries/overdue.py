@@ -11,7 +11,7 @@ from itertools import chain, islice
 from typing import NamedTuple
 
 from raftsched.model.dag import Rule
-from raftsched.model.transitions import TERMINAL, ExecutionState
+from raftsched.model.transitions import IN_FLIGHT, TERMINAL, ExecutionState
 from raftsched.state.memory import job_history
 from raftsched.state.memory.catalog import Catalog
 from raftsched.state.memory.job_history import MAX_EXAMINED
@@ -29,7 +29,6 @@ FINISHED_IN_A_ROW = 16
 # The most ancestors of a dependent job that are examined.
 MAX_ANCESTORS = 64
 _MAX_EXAMINED_IN_TOTAL = 4 * MAX_EXAMINED
-_LEASED_STATES = (ExecutionState.LEASED, ExecutionState.RUNNING)
 _NEVER_DUE = (
     execution_pb2.SKIP_REASON_CALENDAR,
     execution_pb2.SKIP_REASON_UPDATED,
@@ -119,7 +118,7 @@ class OverdueSearch:
             yield Since(self._job.scheduled_for_ms + self._jitter_ms)
         for number, execution in self._candidates(known):
             if kind == alert_pb2.ALERT_KIND_RUNS_TOO_LONG:
-                if execution.status in _LEASED_STATES:
+                if execution.status in IN_FLIGHT:
                     yield Since(execution.leased_ms, number)
             elif execution.status in (ExecutionState.PENDING, ExecutionState.SNOOZED) and not execution.attempt:
                 yield Since(job_history.due_ms(self._catalog, execution), number)

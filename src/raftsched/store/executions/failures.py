@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from raftsched.model.transitions import IN_FLIGHT
 from raftsched.store import rows
 from raftsched.store.environment import View
 from raftsched.store.executions import shared_attempts
@@ -24,6 +25,12 @@ def error_of(execution_row: bytes) -> str:
     return execution_row[rows.EXECUTION_ERROR].decode(errors="replace")
 
 
+def has_failing_step(execution_row: bytes) -> bool:
+    """Whether the execution is leased, and one of its steps is being retried."""
+    is_flagged = execution_row[rows.EXECUTION_CAUSE] & rows.FAILING_STEP
+    return bool(is_flagged) and execution_row[rows.EXECUTION_STATUS] in IN_FLIGHT
+
+
 def failure_of(view: View, execution: int, execution_row: bytes) -> Failure | None:
     """Returns the execution's last failure; None if it has never failed."""
     return failure_among(shared_attempts.newest_first(view, execution), execution_row)
@@ -41,4 +48,7 @@ def failure_among(attempts: Iterable[AttemptRow], execution_row: bytes) -> Failu
         if attempt.outcome in _FAILED and (start := error.find(attempt.error)) >= 0:
             return Failure(attempt.error_class, error[start:], attempt.worker)
         last_worker = last_worker or attempt.worker
+    if has_failing_step(execution_row):
+        # The step pauses in place, so no attempt has its error. children/tries.py has put the class in front of it.
+        return Failure(error.partition(": ")[0], error, "")
     return Failure("", error, last_worker)

@@ -1,4 +1,4 @@
-"""`why` names the step whose tries fail, wherever its execution is."""
+"""`why` and `failures` name the step whose tries fail, wherever its execution is."""
 
 from raftsched.client import Client
 from raftsched.internal.v1 import command_pb2
@@ -21,13 +21,15 @@ async def test_why_names_a_failing_step_in_its_run_and_in_its_pause(api: Api, sd
     running = await sdk.explain(flow.job)
     assert running.reason == "RUNNING"
     assert 'its step "charge" has failed try 1: OSError: refused' in running.summary
+    (ranked,), (searched,) = [(await sdk.failures(limit=limit, linearizable=True)).groups for limit in (10, None)]
+    assert (ranked.id, ranked.error_class, ranked.message, ranked.count) == (searched.id, "OSError", "refused", 1)
 
     await flow.suspend(signal="raftsched.sleep/charge", timeout={"seconds": 60})
     paused = await sdk.explain(flow.job)
     assert paused.reason == "BACKOFF"
     assert 'tries the step "charge" again' in paused.summary
     (group,) = (await sdk.failures(state="FAILED", linearizable=True)).groups
-    assert (group.error_class, group.count) == ("OSError", 1)
+    assert (group.id, group.count) == (ranked.id, 1)
 
 
 async def scheduled_ms(sdk: Client, execution: int) -> int:

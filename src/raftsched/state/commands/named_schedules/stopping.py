@@ -14,7 +14,7 @@ from collections.abc import Iterable
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.model.transitions import ExecutionState
+from raftsched.model.transitions import IN_FLIGHT, ExecutionState
 from raftsched.state.commands.cancelled_backlog import stop_runs
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import CancelNeedsWorker
@@ -30,7 +30,6 @@ from raftsched.v1.apply_pb2 import RESOURCE_KIND_JOB
 
 # The age of a save omits its way to the cluster, and comes from the clocks of two other machines.
 _AGE_ERROR_MS = 2_000
-_LEASED = (ExecutionState.LEASED, ExecutionState.RUNNING)
 
 
 def remove(
@@ -94,7 +93,7 @@ def end_retries(
             or cancellation.is_begun_flow(context, execution_key)
         ):
             continue
-        if execution_row[rows.EXECUTION_STATUS] in _LEASED:
+        if execution_row[rows.EXECUTION_STATUS] in IN_FLIGHT:
             stop_runs(context, packed_job, job_row, oldest=execution_key)
             leased.append(run)
         else:
@@ -144,9 +143,9 @@ def _is_author(context: ApplyContext, run: unfinished.Execution, saved_by: int |
         return saved_by == keys.unpack_id(run[0])
     row, saved_ms = rows.ExecutionRow.unpack(run[1]), context.now_ms - age_ms
     if not age_ms:
-        return row.status in _LEASED
+        return row.status in IN_FLIGHT
     # A lost lease leaves no end time.
-    ended_ms = context.now_ms if row.status in _LEASED or row.ended_ms < row.leased_ms else row.ended_ms
+    ended_ms = context.now_ms if row.status in IN_FLIGHT or row.ended_ms < row.leased_ms else row.ended_ms
     return bool(row.token) and row.fired_ms - _AGE_ERROR_MS <= saved_ms <= ended_ms + _AGE_ERROR_MS
 
 
