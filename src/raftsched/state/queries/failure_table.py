@@ -127,10 +127,8 @@ class FailureTable:
         columns = _merged(self.columns, is_kept, fresh)
         if len(workers) > max(len(self.workers), _MAX_UNUSED_WORKERS):
             workers = {crc: workers[crc] for crc in np.unique(columns["worker"]).tolist()}
-        cost = (
-            _FAILURE_COST * len(wanted) + _BITMAP_COST * (dead_bitmaps + retry_bitmaps)
+        cost = _FAILURE_COST * len(wanted) + _BITMAP_COST * (dead_bitmaps + retry_bitmaps)
         cost += (len(present) + leased) // 5
-        )
         rechecked_until = again.item(-1) if len(again) else 0
         return FailureTable(columns, workers, index, max(0, len(missing) - limit), rechecked_until, cost)
 
