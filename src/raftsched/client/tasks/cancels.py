@@ -120,7 +120,7 @@ class OutgoingCancel:
                     return found
         except CannotCallHere as error:
             logger.warning(_AT_ONCE, self.cancel.handler, error)
-        return AppRpc(self.origin).call(self.cancel.deliver)
+        return AppRpc(self.origin).send(self.cancel.deliver)
 
     async def asubmit(self, sender: Sender | None) -> tuple[int, ...]:
         """The awaitable form of `submit`."""
@@ -136,7 +136,7 @@ class OutgoingCancel:
                     return found
         except CannotCallHere as error:
             logger.warning(_AT_ONCE, self.cancel.handler, error)
-        return await AppRpc(self.origin).acall(self.cancel.deliver)
+        return await AppRpc(self.origin).asend(self.cancel.deliver)
 
 
 @runtime_checkable

@@ -73,10 +73,10 @@ class OutgoingSignal:
         )
 
     def deliver(self) -> bool:
-        return AppRpc(self.origin).call(self.addressed().deliver)
+        return AppRpc(self.origin).send(self.addressed().deliver)
 
     async def adeliver(self) -> bool:
-        return await AppRpc(self.origin).acall(self.addressed().deliver)
+        return await AppRpc(self.origin).asend(self.addressed().deliver)
 
 
 @runtime_checkable

@@ -1,6 +1,7 @@
 """Sends that are delivered together each keep their own outcome."""
 
 import asyncio
+import socket
 
 import grpc
 import pytest
@@ -24,7 +25,7 @@ from raftsched.client.tracing.otel_spans import Spans
 from raftsched.client.transport import breaker, sockets
 from tests.unit.client.scripted_jobs import JobsNode, create_error, last, refusal
 from tests.unit.client.tasks.collected import Collected
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, EXPIRING_S
 
 Code = grpc.StatusCode
 
@@ -65,6 +66,18 @@ async def test_a_send_that_needs_a_retry_is_not_overtaken_by_the_next_of_its_key
         node.refusals["a1"] = create_error(Code.UNAVAILABLE, "NO_QUORUM")
         assert not await asyncio.to_thread(deliver_together, sends)
         assert [job.name for job in node.jobs.values()] == ["b1", "a1", "a2", "b2"]
+
+
+async def test_a_signal_and_a_cancel_give_up_like_a_send(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(breaker, "now_s", lambda: 1.0)
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        note = Worker([f"127.0.0.1:{refusing.getsockname()[1]}"], send_timeout=EXPIRING_S).task(name="note")(lambda: 1)
+        with pytest.raises(Unavailable, match="no node responds"):
+            await asyncio.to_thread(note.signal, "order-7", "paid")
+        for call in (note.asignal("order-7", "paid"), note.acancel(key="k"), asyncio.to_thread(note.sent(1).cancel)):
+            with pytest.raises(Unavailable, match="nothing was sent"):
+                await call
 
 
 def test_an_unencodable_request_id_is_refused_before_its_send_is_deferred() -> None:
