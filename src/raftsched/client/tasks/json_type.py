@@ -41,8 +41,8 @@ logger = logging.getLogger(__name__)
 _MASK = b'"**********"'
 # The schema nodes of types that can contain a set. A custom validator may return one.
 _SET_KINDS = ("set", "frozenset", "any", "generator", "function-after", "function-wrap", "function-plain")
-# The same for a datetime.
-_TIME_KINDS = ("datetime", "function-after", "function-wrap", "function-plain")
+# The same for a value with a time zone.
+_TIME_KINDS = ("datetime", "time", "function-after", "function-wrap", "function-plain")
 
 
 class JsonType:

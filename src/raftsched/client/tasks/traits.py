@@ -13,7 +13,7 @@ import dataclasses
 import itertools
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Set
-from datetime import date, datetime
+from datetime import date, datetime, time
 from decimal import Decimal
 from typing import Any
 from uuid import UUID
@@ -50,6 +50,8 @@ def _traits(sent: Any, arrived: Any) -> Any:
         return _of_model(sent, arrived) if hasattr(sent, "__pydantic_fields_set__") else None
     if isinstance(arrived, datetime):
         return _zone_name(sent) if isinstance(sent, datetime) else None
+    if isinstance(arrived, time) and isinstance(sent, time) and sent.tzinfo and not arrived.tzinfo:
+        raise ValueChanged("a time of day would lose its time zone; send the zone beside it, or send a datetime")
     if isinstance(arrived, list | tuple | deque):
         return _of_items(sent, arrived) if isinstance(sent, list | tuple | deque) else None
     if dataclasses.is_dataclass(kind):
@@ -100,9 +102,9 @@ def _of_set(sent: Set[Any], arrived: Set[Any]) -> Any:
     return found
 
 
-def _zone_name(time: datetime) -> str | None:
+def _zone_name(moment: datetime) -> str | None:
     """Returns None for a naive time, and for a fixed offset, which the JSON has."""
-    if (zone := time.tzinfo) is None:
+    if (zone := moment.tzinfo) is None:
         return None
     # The second attribute is that of pytz.
     name = getattr(zone, "key", None) or getattr(zone, "zone", None)
@@ -149,13 +151,13 @@ def _with_restored_items(value: Any, traits: list[Any]) -> Any:
     return value
 
 
-def _in_zone(time: datetime, name: str) -> datetime:
+def _in_zone(moment: datetime, name: str) -> datetime:
     try:
         zone = ZoneInfo(name)
     except (KeyError, OSError):
         raise ValueError(f"this machine lacks the time zone {name!r}; install the package tzdata") from None
     # A conversion would move a local time that a clock change skips.
     for fold in (0, 1):
-        if (local := time.replace(tzinfo=zone, fold=fold)).utcoffset() == time.utcoffset():
+        if (local := moment.replace(tzinfo=zone, fold=fold)).utcoffset() == moment.utcoffset():
             return local
-    return time.astimezone(zone)
+    return moment.astimezone(zone)

@@ -4,7 +4,7 @@ import json
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
-from datetime import UTC, date, datetime, timedelta, tzinfo
+from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from typing import Annotated, Any, Literal, NamedTuple
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
@@ -121,8 +121,8 @@ def test_a_value_without_traits_has_no_trailer(annotation: Any, value: Any) -> N
 
 
 class Nameless(tzinfo):
-    def utcoffset(self, time: datetime | None) -> timedelta | None:
-        return None if time is None else timedelta(hours=2 if 3 < time.month < 11 else 1)
+    def utcoffset(self, moment: datetime | None) -> timedelta | None:
+        return None if moment is None else timedelta(hours=2 if 3 < moment.month < 11 else 1)
 
     def dst(self, _time: datetime | None) -> None: ...
 
@@ -132,6 +132,8 @@ class Nameless(tzinfo):
 def test_a_zone_that_cannot_arrive_is_refused() -> None:
     with pytest.raises(InvalidField, match="would lose its time zone, a Nameless"):
         echo_of(datetime).prepare(NINE.replace(tzinfo=Nameless()))
+    with pytest.raises(InvalidField, match="a time of day would lose its time zone"):
+        echo_of(time).prepare(NINE.timetz())
     with pytest.raises(InvalidField, match="items of a set differ"):
         echo_of(set[datetime]).prepare({NINE, IN_TOKYO})
     with pytest.raises(PlainFailure, match="lacks the time zone 'Mars/Olympus'"):
