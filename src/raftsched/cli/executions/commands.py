@@ -30,6 +30,7 @@ from raftsched.client import (
     SkippedOccurrence,
     SyncClient,
 )
+from raftsched.client.messages.trailers import without_trailer
 from raftsched.common.escapes import escape_controls
 from raftsched.model.failure_groups import main_line
 from raftsched.model.sleeps import is_reserved
@@ -117,7 +118,7 @@ def result(connection: Connection, execution_id: int) -> None:
     if connection.as_json:
         print_json(_Result(execution_id, returned))
     elif sys.stdout.isatty():
-        click.echo(escape_controls(returned.decode(errors="backslashreplace")).removesuffix("\n"))
+        click.echo(escape_controls(without_trailer(returned).decode(errors="backslashreplace")).removesuffix("\n"))
     else:
         click.echo(returned, nl=False)
 
