@@ -1,18 +1,22 @@
 """A handler's steps agree with its transactions, and a task of `django.tasks` agrees with its journal."""
 
+import itertools
 import logging
+from functools import partial
 
+from asgiref.sync import async_to_sync
 from django.conf import settings
 from django.db import transaction
 from django.test import TestCase, TransactionTestCase
 
 from raftsched.client import RetryPolicy, current_context
 from raftsched.django import app
+from raftsched.django.models import OutboxRow
 from raftsched.django.task_api import signals
 from raftsched.django.task_jobs import RaftschedTask
 from raftsched.testing import LocalCluster
 from tests.shop.models import Order
-from tests.shop.tasks import ship
+from tests.shop.tasks import add, ship
 
 
 def write(database="default"):
@@ -53,6 +57,22 @@ class Steps:
 
 
 class WithCommits(Steps, TransactionTestCase):
+    def test_a_flow_sends_in_a_step_or_is_refused(self):
+        def in_step(send, ctx):
+            ctx.step("send", lambda: bool(send(1)))
+            ctx.sleep(10)
+
+        def loosely(send, ctx):
+            send(1)
+            ctx.sleep(10)
+
+        sends = ship.send, add.enqueue, async_to_sync(add.aenqueue), transaction.atomic(add.enqueue)
+        for send, has_outbox in itertools.product(sends, (False, True)):
+            with self.subTest(send=send, outbox=has_outbox), self.settings(RAFTSCHED={"OUTBOX": has_outbox}):
+                assert self.finished(partial(in_step, send)).state == "SUCCEEDED"
+                assert "outside of a step" in self.finished(partial(loosely, send)).error
+                assert OutboxRow.objects.all().delete()[0] == (2 if has_outbox else 0)
+
     def test_a_manual_transaction_rolls_back_only_the_steps_that_have_written(self):
         runs, charges = [], []
 
