@@ -5,7 +5,7 @@ from contextlib import aclosing
 from typing import Any, Generic, TypeVar
 
 from raftsched.client.attempt.dedup import BlockingCalls, Calls
-from raftsched.client.errors import ChildFailed, NoResult, permanent
+from raftsched.client.errors import ChildFailed, InvalidField, NoResult, permanent
 from raftsched.client.flows.journal import CANCEL, Identity
 from raftsched.client.flows.run import Run, refuse_in_step
 from raftsched.client.messages.decoding import from_message
@@ -76,9 +76,7 @@ class Children(Generic[R_co]):
         ended = 0
         async for child in self._list(calls, with_results=True):
             if child.state == job_pb2.JOB_STATE_SUCCEEDED:
-                task = known_tasks.get(child.handler)
-                decode = _decode_untyped if task is None else task.decode_result
-                yield decode(with_encoding(child.result, child.encoding))
+                yield self._result_of(child)
             elif child.state not in _FAILED_STATES:
                 break
             elif not skip_failed:
@@ -90,6 +88,14 @@ class Children(Generic[R_co]):
             if not skip_failed and (error := await self._first_failure(calls)) is not None:
                 raise error
             raise permanent(NoResult(f"Child {ended} is unfinished: wait for all children before reading results."))
+
+    def _result_of(self, child: child_pb2.Child) -> Any:
+        task = known_tasks.get(child.handler)
+        decode = _decode_untyped if task is None else task.decode_result
+        try:
+            return decode(with_encoding(child.result, child.encoding))
+        except InvalidField as error:
+            self._run.end_unreadable(f"the result of child {child.position} (job {child.job_id})", error)
 
     async def _first_failure(self, calls: Calls) -> ChildFailed | None:
         """Prefers a dead letter, because an earlier run may have cancelled the other children after this error."""

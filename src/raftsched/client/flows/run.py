@@ -34,8 +34,9 @@ from raftsched.client.flows.failures import Failures
 from raftsched.client.flows.journal import CANCEL, SPAWN, STEP, WAIT, Identity, Journal, is_settled
 from raftsched.client.flows.ordering import Order
 from raftsched.client.internal.client_rpc import ClientRpc
-from raftsched.client.messages.failure_reports import FinalFailure, report_of
+from raftsched.client.messages.failure_reports import FinalFailure, PlainFailure, report_of
 from raftsched.client.outcomes import PermanentError, Snooze, Suspended
+from raftsched.client.tasks.unknown_fields import UnknownField, UnknownPart
 from raftsched.client.transport.busy_loop import again_if_blocked
 from raftsched.v1 import child_pb2, dedup_pb2
 from raftsched.v1.child_pb2 import JournalEntry
@@ -161,6 +162,15 @@ class Run:
     def suspend(self, wait: str) -> NoReturn:
         self.notes.set_wait(wait)
         self.end(Suspended(wait))
+
+    def end_unreadable(self, subject: str, error: Exception) -> NoReturn:
+        """Ends the run for a value that cannot be decoded. The handler must not take that for a failure of the work."""
+        text = f"{subject} cannot be read: {error}"
+        if not isinstance(error, UnknownPart):
+            self.end(PlainFailure(text, permanent=True))
+        if self.loose_send:
+            self._end_for_loose_send()
+        self.end(UnknownField(text), Suspended(text))
 
     def note_send(self, handler: str) -> None:
         """Applies rule J17 to a job that the handler is about to create without a request id."""

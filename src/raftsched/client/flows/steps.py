@@ -108,7 +108,7 @@ class Steps:
             # The first run decodes the stored value too, so that every run continues with an equal one.
             return codec.decode(bytes(stored))
         except Exception as error:  # noqa: BLE001 - the type's own validators may raise anything
-            self.run.end(PlainFailure(f"the result of the step {name!r} cannot be read: {error}", permanent=True))
+            self.run.end_unreadable(f"the result of the step {name!r}", error)
 
 
 class _Step:

@@ -39,7 +39,7 @@ from raftsched.client.tasks.differences import ValueChanged, differences
 from raftsched.client.tasks.fork_guard import delays_forks
 from raftsched.client.tasks.json_type import JsonType
 from raftsched.client.tasks.layout import Layout
-from raftsched.client.tasks.unknown_fields import UnknownField
+from raftsched.client.tasks.unknown_fields import UnknownField, UnknownPart
 
 _MAX_SHOWN = 5
 # By default Pydantic refuses bytes that are not UTF-8, and writes null for an infinite number.
@@ -47,6 +47,9 @@ _LOSSLESS: Any = {"ser_json_bytes": "base64", "val_json_bytes": "base64", "ser_j
 # Context is recognized by its name. Importing it would make a cycle, because `Context.step` uses this module.
 _CONTEXT = "raftsched.client.context.Context"
 _UNKNOWN = "there is no such parameter or field"
+# The types of Pydantic's errors for a field and for a choice that newer code may have added.
+_FIELD_ERRORS = ("extra_forbidden", "unexpected_keyword_argument")
+_CHOICE_ERRORS = ("enum", "literal_error", "union_tag_invalid")
 
 
 class WrongArguments(PlainFailure):
@@ -116,30 +119,31 @@ class Codec:
     def decode_arguments(self, payload: bytes) -> dict[str, Any]:
         """Returns the arguments by parameter name.
 
-        Raises UnknownField, so that an older worker never runs a job without a part of its arguments. For any other
-        mismatch it raises WrongArguments, which is not retried.
+        Raises UnknownField for an unknown field or choice, so that an older worker neither fails a job nor runs it
+        without a part of its arguments. For any other mismatch it raises WrongArguments, which is not retried.
         """
         try:
             arguments: dict[str, Any] = self._arguments.read(payload or b"{}")
         except ValidationError as error:
             # A renamed field is both missing and unknown.
             violations, unknown = _violations(error), self._arguments.undeclared_fields(payload)
+            may_be_newer = _has_unknown_part(error)
         else:
             unknown = self._arguments.unknown_fields(payload, arguments) if self._has_fields and payload else []
             if not unknown:
                 return arguments
-            violations = []
+            violations, may_be_newer = [], True
         found = [FieldViolation(".".join(map(str, path)), _UNKNOWN) for path in unknown]
         violations = [*found, *(one for one in violations if one not in found)]
         message = f"the payload does not fit {self._name}{self._signature}: {_describe(violations)}"
-        if any(one.description == _UNKNOWN for one in violations):
+        if may_be_newer or unknown:
             raise UnknownField(message)
         raise WrongArguments(message, permanent=True)
 
     @delays_forks
     def check_fields(self, payload: bytes) -> None:
-        """Raises the error of `decode_arguments` if the payload has an unknown field. Others are not even decoded."""
-        if self._arguments.undeclared_fields(payload):
+        """Raises the error of `decode_arguments` for an unknown field or choice. Other payloads are not decoded."""
+        if self._arguments.undeclared_fields(payload) or self._arguments.has_undeclared_choice(payload):
             self.decode_arguments(payload)
 
     def have_equal_arguments(self, payload: bytes, other: bytes) -> bool:
@@ -201,10 +205,12 @@ class Codec:
             if is_raw or error.errors()[0]["type"] == "json_invalid":
                 # Pydantic would read a string that is given for bytes as base64.
                 value = bytes(result) if self._result.has_bytes else _text_or_bytes(result)
-                with suppress(ValidationError):
+                try:
                     return self._result.validate(value)
-            description = _describe(_violations(error, "result"))
-            raise InvalidField(f"{description}; {self._name} has another result type here", field="result") from None
+                except ValidationError as as_raw:
+                    if _has_unknown_part(as_raw):
+                        raise self._misfit(as_raw) from None
+            raise self._misfit(error) from None
 
     def decode_signal(self, value: bytes) -> Any:
         """Decodes a signal's value like a result. Raises InvalidField."""
@@ -214,7 +220,11 @@ class Codec:
             if not isinstance(cause := error.__context__, ValidationError):
                 raise
             problem = f"{self._name} got a value that does not fit its kind: {_describe(_violations(cause, 'value'))}"
-            raise InvalidField(problem, field="kind") from None
+            raise type(error)(problem, field="kind") from None
+
+    def _misfit(self, error: ValidationError) -> InvalidField:
+        text = f"{_describe(_violations(error, 'result'))}; {self._name} has another result type here"
+        return (UnknownPart if _has_unknown_part(error) else InvalidField)(text, field="result")
 
     def _bind(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the arguments by name. The usual call, which gives each one, needs no slow `Signature.bind`."""
@@ -320,11 +330,15 @@ def _accepts_none(result: JsonType) -> bool:
     return True
 
 
+def _has_unknown_part(error: ValidationError) -> bool:
+    return any(found["type"] in (*_FIELD_ERRORS, *_CHOICE_ERRORS) for found in error.errors(include_url=False))
+
+
 def _violations(error: ValidationError, root: str = "") -> list[FieldViolation]:
     return [
         FieldViolation(
             ".".join(map(str, (root, *found["loc"]) if root else found["loc"])) or "arguments",
-            _UNKNOWN if found["type"] in ("extra_forbidden", "unexpected_keyword_argument") else found["msg"],
+            _UNKNOWN if found["type"] in _FIELD_ERRORS else found["msg"],
         )
         for found in error.errors(include_url=False, include_input=False)
     ]

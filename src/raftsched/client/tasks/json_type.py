@@ -144,6 +144,13 @@ class JsonType:
         except ValueError:
             return []
 
+    def has_undeclared_choice(self, encoded: bytes) -> bool:
+        """Whether the JSON has a value that its enum or Literal does not list. It runs no code of the application."""
+        try:
+            return self._layout.has_unknown_choice(from_json(encoded))
+        except ValueError:
+            return False
+
     def _encode(self, given: Any, *, strict: bool) -> tuple[bytes, bytes, Any]:
         """Returns the JSON, its trailer, and the validated value that it decodes to."""
         try:

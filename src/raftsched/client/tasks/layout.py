@@ -1,6 +1,7 @@
 """Reads a type's Pydantic core schema: which places in a value have no type, and which keys in its JSON are unknown."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from enum import Enum
 from typing import Any, get_origin
 
 from raftsched.client.messages.task_payloads import EVERY_ITEM, Path
@@ -73,6 +74,22 @@ class Layout:
             elif _is_closed(node, key) and (key, branch) not in kept_branches.items():
                 found.append((*path, key))
         return found
+
+    def has_unknown_choice(self, tree: Any) -> bool:
+        """Whether the parsed JSON `tree` has a value that its enum or Literal does not list."""
+        return not self.kinds.isdisjoint(("enum", "literal")) and self._lacks_choice(self._root, tree)
+
+    def _lacks_choice(self, schema: _Node, tree: Any) -> bool:
+        nodes = [] if tree is None else list(self._choices(schema, tree))
+        if not isinstance(tree, dict | list):
+            listed = [one for node in nodes for one in node.get("members") or node.get("expected") or ()]
+            return bool(listed) and tree not in (one.value if isinstance(one, Enum) else one for one in listed)
+        readers = [node for node in nodes if _may_read(node, tree)]
+        return bool(readers) and all(self._lacks_choice_in(node, tree) for node in readers)
+
+    def _lacks_choice_in(self, node: _Node, tree: Any) -> bool:
+        inside = ((_inside(node, key), branch) for key, branch in _branches(tree).items())
+        return any(inner is not None and self._lacks_choice(inner, branch) for inner, branch in inside)
 
     def _choices(self, node: _Node, tree: Any = None, owner: Any = None) -> Iterator[_Node]:
         """Yields the nodes that may read a value, without the nodes that only wrap others.
