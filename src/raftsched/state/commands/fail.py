@@ -11,10 +11,9 @@ from dataclasses import replace
 import numpy as np
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
-from raftsched.model.retry import UNKNOWN_FIELD_CLASS
 from raftsched.state.commands.acknowledge import check_total, release
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
 from raftsched.state.results import Acknowledged
@@ -118,8 +117,7 @@ def _end_attempts(context: ApplyContext, leased: ExecutionBatch, report: _Report
                 (_SNOOZE_FAILS + report.errors[at])[: limits.ERROR_MAX_BYTES].decode(errors="ignore").encode()
             )
         is_snooze &= ~is_repeat
-        if context.level >= levels.UNKNOWN_FIELD_WAITS:
-            _limit_refusals(context, leased, report, positions, is_snooze)
+        _limit_refusals(context, leased, report, positions, is_snooze)
         context.circuit_rules.on_snoozes(context, leased.where(is_snooze))
 
     def failure_of(at: int) -> failures.Failure:
@@ -146,7 +144,7 @@ def _limit_refusals(
     """Updates `report` for the snoozes of unknown fields, and clears `is_snooze` where their wait is over."""
     for at in is_snooze.nonzero()[0].tolist():
         position = positions.item(at)
-        if UNKNOWN_FIELD_CLASS in (detail := report.details[position]).classes:
+        if unknown_fields.limits_wait(context, detail := report.details[position]):
             report.details[position] = detail = unknown_fields.on_refusal(context, leased.ids.item(at), detail)
             is_snooze[at] = not detail.permanent
 

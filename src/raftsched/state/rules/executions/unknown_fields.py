@@ -8,6 +8,7 @@ scheduled time. The attempts table keeps only the first and the latest of these 
 from dataclasses import replace
 from itertools import takewhile
 
+from raftsched.model import levels
 from raftsched.model.retry import UNKNOWN_FIELD_CLASS
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions.failures import Failure
@@ -18,6 +19,11 @@ from raftsched.v1 import execution_pb2
 
 _LONGEST_WAIT_MS = 3_600_000
 _LONGEST_SNOOZE_MS = 60_000
+
+
+def limits_wait(context: ApplyContext, snooze: Failure) -> bool:
+    """Whether `on_refusal` applies to this snooze."""
+    return UNKNOWN_FIELD_CLASS in snooze.classes and context.level >= levels.UNKNOWN_FIELD_WAITS
 
 
 def on_refusal(context: ApplyContext, execution: int, reported: Failure) -> Failure:
