@@ -1,7 +1,9 @@
 package raftsched
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
@@ -166,7 +168,7 @@ func (c *Client) signal(ctx context.Context, request *pb.SignalJobRequest, value
 	if err != nil {
 		return invalid("value", "neither []byte, string nor JSON: %v", err)
 	}
-	request.Value, request.Encoding = stored.escaped(), stored.encoding
+	request.Value, request.Encoding = stored.bytes, stored.encoding
 	_, err = pb.NewChildServiceClient(c).SignalJob(ctx, request)
 	return err
 }
@@ -308,12 +310,16 @@ func createRequest(handler string, payload any, options []Option) (*pb.CreateJob
 	return request, nil
 }
 
-// keepRepeatable escapes a JSON payload in a call with a request id; see encoded.escaped.
+// keepRepeatable escapes a JSON payload as json.Marshal does, in a call with a request id. The cluster compares its
+// bytes with those of the first such call, whichever release has made that. None has sent a payload beyond the limit.
 func keepRepeatable(job *pb.Job, payload any) {
 	switch payload.(type) {
 	case []byte, string:
 	default:
-		job.Payload = encoded{job.Payload, asJSON}.escaped()
+		var escaped bytes.Buffer
+		if json.HTMLEscape(&escaped, job.Payload); escaped.Len() <= maxPayloadBytes {
+			job.Payload = escaped.Bytes()
+		}
 	}
 }
 

@@ -80,17 +80,6 @@ func marshal(value any) ([]byte, error) {
 	return bytes.TrimSuffix(document.Bytes(), []byte("\n")), err
 }
 
-// escaped returns the value as json.Marshal writes it. The cluster compares a repeated signal, or a send with a request
-// id, byte for byte with the first, whichever release has sent that.
-func (e encoded) escaped() []byte {
-	if e.encoding != asJSON {
-		return e.bytes
-	}
-	var document bytes.Buffer
-	json.HTMLEscape(&document, e.bytes)
-	return document.Bytes()
-}
-
 // encodeResult encodes a handler's result. It returns a permanent error if the result is not JSON or is too large.
 // If JSON would only change the result, that JSON is returned too, for a dedup key that must be completed anyway.
 func encodeResult(value any, maxBytes int) (encoded, error) {

@@ -3,6 +3,7 @@ package raftsched
 import (
 	"encoding/json"
 	"reflect"
+	"strings"
 	"testing"
 	"time"
 
@@ -100,4 +101,14 @@ func TestHTMLIsEscapedOnlyWhereTheClusterComparesBytes(t *testing.T) {
 	equal(t, string(must(encodeResult(page, 7)).bytes), `["<&>"]`)
 	equal(t, string(must(createRequest("a", page, nil)).Job.Payload), `["<&>"]`)
 	equal(t, must(createRequest("a", page, []Option{RequestID("id")})).Job.Payload, must(json.Marshal(page)))
+	large := []string{strings.Repeat("<", maxPayloadBytes/2)}
+	equal(t, len(must(createRequest("a", large, []Option{RequestID("id")})).Job.Payload), maxPayloadBytes/2+len(`[""]`))
+}
+
+func TestASignalRepeatsOneWithEscapedHTML(t *testing.T) {
+	ctx, client, page := t.Context(), testClient(t), []string{strings.Repeat("<", maxSmallResultBytes/2)}
+	job := must(sample.Create(ctx, client, "", After(time.Hour))).Id
+	equal(t, client.Signal(ctx, job, "large", page), nil)
+	equal(t, client.Signal(ctx, job, "small", json.RawMessage(must(json.Marshal([]string{"<&>"})))), nil)
+	equal(t, client.Signal(ctx, job, "small", []string{"<&>"}), nil)
 }
