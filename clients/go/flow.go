@@ -65,9 +65,9 @@ type flow struct {
 	steps      map[*call]bool
 	performing map[string]string
 	order      stepOrder
-	// hasNewError means that a concurrent step has returned an error, and that the handler has made no new call since.
-	// beside counts the steps with isBeside. The concurrent steps with entries before the position overtaken get no
-	// further try (J19).
+	// hasNewError means that a concurrent step has returned an error, and that the handler's own goroutine has made no
+	// new call since. beside counts the steps with isBeside. The concurrent steps with entries before the position
+	// overtaken get no further try (J19).
 	hasNewError       bool
 	beside, overtaken int
 	// displaced is the duration of the entry that the latest sleep has taken, if an inserted sleep may have done so (J13).
@@ -260,6 +260,8 @@ func (f *flow) begin(id callID) (*call, error) {
 	switch entryType := id.entryType; {
 	case f.ended != nil:
 		return nil, f.ended
+	case f.hasReturned():
+		return nil, errAbandoned
 	case entryType == stepEntry && isInner:
 		return nil, f.endLocked(Permanent(fmt.Errorf("the handler cannot call the step %q inside another step or a spawn, "+
 			"because a later run could skip it unnoticed: call it from the handler itself", id.name)))

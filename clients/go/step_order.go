@@ -176,8 +176,9 @@ func (c *call) leaveStep() {
 	c.changed.Broadcast()
 }
 
-// stopOtherTries applies J19 to a call that is about to begin, and reports whether it must wait for other steps. The
-// caller holds the lock.
+// stopOtherTries applies J19 to a call that is about to begin, and reports whether it must wait for other steps. They
+// give up only for the handler's own goroutine, since another one's call is more often unrelated to them. The caller
+// holds the lock.
 func (f *flow) stopOtherTries(id callID) (mustWait bool) {
 	position, found := f.journal.positions[id]
 	if !found {
@@ -186,7 +187,7 @@ func (f *flow) stopOtherTries(id callID) (mustWait bool) {
 		// In a later run, a branch may come to its step after another has got its remembered error.
 		return false
 	}
-	if f.hasNewError {
+	if f.hasNewError && isInside(handler.recovering) {
 		f.hasNewError, f.overtaken = false, max(f.overtaken, position)
 		for other := range f.steps {
 			if other.isBeside {

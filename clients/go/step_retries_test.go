@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -345,6 +346,45 @@ func TestNoTryOvertakesACompensationInAnyRun(t *testing.T) {
 			return cmp.Or(err, d.Sleep(d.ctx, 24*time.Hour))
 		}), nil)
 		equal(t, d.effects, []string{"hotel", "flight", "car", "refund"})
+	})
+}
+
+// payOrMail starts a branch that handles its own error, and whose step fails after a delay.
+func (d *deployments) payOrMail(branches *sync.WaitGroup, name string, takes time.Duration, card func() error) {
+	branches.Go(func() {
+		if d.retry("pay "+name, func() error { time.Sleep(takes); return card() }, Retry(3, time.Hour)) != nil {
+			d.do("mail "+name, nil)
+		}
+	})
+	synctest.Wait()
+}
+
+func TestABranchThatGoesOnLeavesTheOthersTheirTries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, ada := &deployments{}, failing(io.EOF, io.EOF)
+		equal(t, d.resume(t.Context(), func() error {
+			var branches sync.WaitGroup
+			d.payOrMail(&branches, "ada", time.Second, ada)
+			d.payOrMail(&branches, "bob", time.Minute, failing(Permanent(errDeclined)))
+			branches.Wait()
+			return d.Sleep(d.ctx, time.Hour)
+		}), nil)
+		equal(t, d.effects, []string{"pay ada", "pay bob", "pay ada", "pay ada", "mail bob"})
+	})
+}
+
+func TestAWaitingBranchBeginsNoStepAfterTheHandlerHasReturned(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var branches sync.WaitGroup
+		d := &deployments{}
+		d.attempt(t.Context(), func() error {
+			d.payOrMail(&branches, "ada", time.Second, alwaysDown)
+			d.payOrMail(&branches, "bob", time.Minute, failing(Permanent(errDeclined)))
+			time.Sleep(2 * time.Minute)
+			return io.EOF
+		})
+		branches.Wait()
+		equal(t, d.effects, []string{"pay ada", "pay bob"})
 	})
 }
 

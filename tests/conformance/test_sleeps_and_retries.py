@@ -241,6 +241,20 @@ async def test_no_try_overtakes_a_compensation(world: World, interpreter: list[s
 
 
 @rule("J19")
+async def test_a_branch_that_goes_on_leaves_the_others_their_tries(world: World, interpreter: list[str]) -> None:
+    both = block("race", retried("ship", 3, 10), block("try", step("pay"), otherwise=[step("mail")]))
+    async with world.worker(interpreter):
+        flow = await world.start(both, **held("ship", "pay"))
+        await flow.has_asked("ship", "pay")
+        await flow.end_try("pay", "declined")
+        # A whole flow takes longer than the branch needs to come to its next step.
+        await (await world.start(step("other"))).notes()
+        await flow.end_try("ship", "declined")
+        await flow.notes()
+        assert flow.asked[2:] == ["ship", "mail"]
+
+
+@rule("J19")
 async def test_steps_keep_their_tries_while_the_handler_waits_for_all(world: World, interpreter: list[str]) -> None:
     both = block("parallel", retried("ship", 3, 10), step("pay"))
     async with world.worker(interpreter):

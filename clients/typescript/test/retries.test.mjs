@@ -6,6 +6,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import { Backoff, JournalMismatch, JournalOutcome, PermanentError, RetryAfter, Snooze } from "raftsched";
 import { failureOf } from "../dist/cjs/failures.js";
+import { awaitRaftschedHandler } from "../dist/cjs/flow/branches.js";
 import { Flow } from "../dist/cjs/flow/flow.js";
 import { testCluster } from "../dist/cjs/worker/test-cluster.js";
 import { execution, gate } from "./flows.mjs";
@@ -36,7 +37,7 @@ async function report(code, { journal = [], job, claimed = () => ({}), ...signal
   });
   const step = (name, work, options = {}) => flow.steps.call(name, work, options);
   try {
-    return await code({ step, sleep: (durationMs) => flow.sleep({ durationMs }) });
+    return await awaitRaftschedHandler(code({ step, sleep: (durationMs) => flow.sleep({ durationMs }) }));
   } catch (error) {
     return failureOf(await flow.onThrow(error));
   }
@@ -167,6 +168,37 @@ test("a handler that only waits for all its steps leaves them all their tries", 
   const steps = (x) => [x.step("a", down(1), { maxAttempts: 1 }), x.step("b", down(2), { backoffMs: 5 })];
   const [a, b] = await report((x) => Promise.allSettled(steps(x)));
   assert.deepEqual([a.reason.message, b.value], ["down 1", "done"]);
+});
+
+test("a branch that goes on leaves the others their tries, and waits for them", async () => {
+  const detached = (branches) => new Promise((done) => Promise.all(branches).then(() => done()));
+  for (const join of [(all) => Promise.all(all), (all) => Promise.allSettled(all), detached]) {
+    const [flaky, triesAtMail] = [down(2), []];
+    await report((x) => {
+      async function pay(name, card) {
+        try {
+          await x.step(`pay ${name}`, card, { backoffMs: 5 });
+        } catch {
+          await x.step(`mail ${name}`, () => triesAtMail.push(flaky.tries));
+        }
+      }
+      return join([pay("ada", flaky), pay("bob", failing(new PermanentError("declined")))]);
+    });
+    assert.deepEqual(triesAtMail, [3]);
+  }
+});
+
+test("a concurrent compensation ends the tries too", async () => {
+  const hotel = down(1);
+  const undone = await report(async (x) => {
+    const undo = async (name) => await x.step(`cancel ${name}`, () => name);
+    try {
+      await Promise.all([x.step("hotel", hotel, { backoffMs: DAY_MS }), x.step("car", down(1), { maxAttempts: 1 })]);
+    } catch {
+      return await Promise.all(["hotel", "car"].map(undo));
+    }
+  });
+  assert.deepEqual([undone, hotel.tries], [["hotel", "car"], 1]);
 });
 
 test("a wrong sleep or policy is a permanent error that names its field", async () => {

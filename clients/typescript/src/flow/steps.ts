@@ -8,6 +8,7 @@ import { type JournalEntry, JournalEntryType, JournalOutcome } from "../gen/raft
 import { ResultEncoding } from "../gen/raftsched/v1/execution_pb.js";
 import type { RetryOptions } from "../job-options.js";
 import { type Decoder, decodeStored, encodeResult, json, MAX_STEP_BYTES } from "../values.js";
+import { isHandlersOwnCall } from "./branches.js";
 import { isSettled, SLEEP_SIGNAL } from "./journal.js";
 import { scopeIn, within } from "./nesting.js";
 import type { Overlap } from "./overlaps.js";
@@ -74,13 +75,16 @@ export class Steps {
 
   /**
    * Call this before each call of the handler, which may be a compensation (rule J19). If a step's error has reached
-   * the handler, the steps that were then in progress give up, and the returned promise resolves when they have ended.
+   * the handler, the returned promise resolves when the steps that were then in progress have ended. They give up for
+   * the handler's own call, but keep their tries for a branch's, which is more often unrelated to them.
    */
   endSiblings(): Promise<void> | undefined {
     if (!this.#siblings.size || scopeIn(this.run)) return undefined;
-    for (const step of this.#siblings) {
-      step.givesUp = true;
-      step.wake?.abort();
+    if (isHandlersOwnCall()) {
+      for (const step of this.#siblings) {
+        step.givesUp = true;
+        step.wake?.abort();
+      }
     }
     return Promise.allSettled([...this.#siblings].map((step) => this.#active.get(step))).then(() => this.run.admit());
   }

@@ -2,6 +2,7 @@
 
 import type { Execution } from "../execution.js";
 import { failureOf, Snooze, unwrapFinal } from "../failures.js";
+import { awaitRaftschedHandler } from "../flow/branches.js";
 import { mask } from "../masking.js";
 import type { TaskLimits } from "../session/task-limits.js";
 import { type Decoder, decodePayload, type Encoded, encodeResult, isCopying, MAX_RESULT_BYTES } from "../values.js";
@@ -39,7 +40,8 @@ export class Handlers {
     if (!handler) throw new Snooze(UNKNOWN_HANDLER_DELAY_MS, `this worker has no handler "${execution.job.handler}"`);
     const middleware = this.middleware[depth];
     if (middleware) return middleware(execution, async () => this.call(payload, execution, depth + 1));
-    return handler.run(this.decode(payload, execution, handler), execution);
+    const result = handler.run(this.decode(payload, execution, handler), execution);
+    return result instanceof Promise ? awaitRaftschedHandler(result) : result;
   }
 
   /** Decodes the payload of an execution whose handler exists. What it throws is the attempt's outcome. */

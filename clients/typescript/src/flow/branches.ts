@@ -1,0 +1,29 @@
+/**
+ * Tells the handler's own calls from those of its concurrent branches (rule J19).
+ *
+ * A call is the handler's *own* if the handler awaits it directly, or through other functions, but not as one of several
+ * promises in `Promise.all`, `allSettled` or `any`. JavaScript has no tasks, so only the async stack trace can tell.
+ */
+
+/** Marks the handler's end of an async stack trace. */
+export async function awaitRaftschedHandler<T>(running: Promise<T>): Promise<T> {
+  return await running;
+}
+
+/** Returns false if the engine cannot tell, as for a callback of a timer. */
+export function isHandlersOwnCall(): boolean {
+  const frames = asyncStack();
+  const end = frames.findIndex((frame) => frame.getFunctionName() === awaitRaftschedHandler.name);
+  return end >= 0 && frames.slice(0, end).every((frame) => typeof frame.getPromiseIndex?.() !== "number");
+}
+
+function asyncStack(): NodeJS.CallSite[] {
+  const { prepareStackTrace, stackTraceLimit } = Error;
+  // Unlike an assignment, this does not throw under --frozen-intrinsics.
+  Reflect.set(Error, "prepareStackTrace", (_: Error, frames: NodeJS.CallSite[]) => frames);
+  Reflect.set(Error, "stackTraceLimit", Infinity);
+  const { stack } = new Error();
+  Reflect.set(Error, "prepareStackTrace", prepareStackTrace);
+  Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
+  return Array.isArray(stack) ? stack : [];
+}
