@@ -21,7 +21,6 @@ from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.messages.results import decoder_of, with_encoding
 from raftsched.client.tasks.body import result_codec
 from raftsched.client.tasks.task import TaskCall
-from raftsched.client.tasks.unknown_fields import UnknownPart
 from raftsched.client.types.values import JobSpec
 from raftsched.v1 import child_pb2, job_pb2
 from raftsched.v1.child_pb2 import JournalEntry
@@ -115,11 +114,8 @@ class Family:
             self.run.failures.add_failed_wait(error, Identity.of(entry), is_remembered=entry.handled)
             raise error
         if codec is not None:
-            try:
-                with checking():
-                    return codec.decode_signal(with_encoding(entry.value, entry.encoding))
-            except UnknownPart as unknown:
-                self.run.end_unreadable("a signal", unknown)
+            with checking():
+                return codec.decode_signal(with_encoding(entry.value, entry.encoding))
         return _signal_value(entry) if signal else None
 
     async def wait_any(

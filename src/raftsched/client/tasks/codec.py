@@ -220,7 +220,7 @@ class Codec:
             if not isinstance(cause := error.__context__, ValidationError):
                 raise
             problem = f"{self._name} got a value that does not fit its kind: {_describe(_violations(cause, 'value'))}"
-            raise type(error)(problem, field="kind") from None
+            raise InvalidField(problem, field="kind") from None
 
     def _misfit(self, error: ValidationError) -> InvalidField:
         text = f"{_describe(_violations(error, 'result'))}; {self._name} has another result type here"

@@ -11,7 +11,7 @@ _SNOOZE_MS = 5_000
 
 
 class UnknownPart(InvalidField):
-    """A result or a signal's value has a field or a choice that this version of its type refuses."""
+    """A result has a field or a choice that this version of its type refuses."""
 
 
 class UnknownField(ReportedFailure):

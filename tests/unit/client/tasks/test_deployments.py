@@ -152,7 +152,7 @@ def test_a_new_choice_in_a_payload_waits(old: Any, new: Any, value: Any, at_most
 
 
 @ADDITIONS
-@pytest.mark.parametrize("way", ["step", "signal", "child"])
+@pytest.mark.parametrize("way", ["step", "child"])
 def test_a_flow_leaves_a_new_choice_to_newer_code(old: Any, new: Any, value: Any, way: str) -> None:
     rollout = Rollout(old, new, value)
     with LocalCluster(raise_errors=False) as cluster:
@@ -161,6 +161,13 @@ def test_a_flow_leaves_a_new_choice_to_newer_code(old: Any, new: Any, value: Any
         rollout.known = new
         cluster.advance(60)
         assert (cluster.client.get_execution(execution_id).state.name, rollout.seen) == ("SUCCEEDED", [value])
+
+
+def test_a_handler_can_catch_a_signal_with_a_mistyped_choice() -> None:
+    rollout = Rollout(OldCarrier, str, "psot")
+    with LocalCluster(raise_errors=False) as cluster:
+        ended = cluster.client.get_execution(rollout.start(cluster, rollout.signal))
+        assert (ended.state.name, rollout.seen) == ("SUCCEEDED", ["refund"])
 
 
 def test_an_unreadable_result_of_a_child_starts_no_compensation() -> None:
