@@ -4,6 +4,7 @@ import { create, type DescMessage, type MessageInitShape, type MessageShape, toB
 import { status } from "@grpc/grpc-js";
 import { CALL_OPTIONS, type CallOptions, Channels } from "./channels.js";
 import { fromStatus, invalid, RaftschedError } from "./errors.js";
+import { admitCallersSend } from "./flow/nesting.js";
 import { ChildService, type JournalEntry } from "./gen/raftsched/v1/child_pb.js";
 import { type Execution, ExecutionService, ExecutionState, ResultEncoding } from "./gen/raftsched/v1/execution_pb.js";
 import {
@@ -89,6 +90,8 @@ export class Client extends Channels {
     checkType("options", options, "an object");
     const { requestId, signal, timeoutMs, ...settings } = options;
     const request = { job: jobOf(handler, settings, true), requestId };
+    const admitting = requestId === undefined && admitCallersSend(handler);
+    if (admitting) await admitting;
     return createdJob(await this.call(JobService.method.createJob, request, { signal, timeoutMs }));
   }
 
@@ -102,10 +105,13 @@ export class Client extends Channels {
    * if some fail, it rejects with SomeJobsFailed. A `requestId` is extended with each job's index.
    */
   async createMany(jobs: readonly NewJob[], { requestId, ...options }: ChangeOptions = {}): Promise<CreatedJob[]> {
+    checkType("jobs", jobs, "a list");
     if (requestId === undefined) {
+      const loose = jobs.find((job) => job.requestId === undefined);
+      const admitting = loose && admitCallersSend(loose.handler);
+      if (admitting) await admitting;
       return await this.requestIds.during((nextId) => this.createMany(jobs, { ...options, requestId: nextId() }));
     }
-    checkType("jobs", jobs, "a list");
     checkOptions(options, CALL_OPTIONS);
     const all = jobs.map(({ handler, requestId: own, ...settings }, index) =>
       create(CreateJobRequestSchema, {
@@ -157,6 +163,8 @@ export class Client extends Channels {
       rule,
       job: jobOf(handler, settings, !dependsOn?.length),
     }));
+    const admitting = requestId === undefined && steps[0] && admitCallersSend(steps[0].handler);
+    if (admitting) await admitting;
     return this.call(WorkflowService.method.createWorkflow, { nodes, requestId }, options);
   }
 

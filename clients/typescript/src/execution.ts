@@ -120,9 +120,12 @@ export class Execution {
    * A handler that waits or sleeps must create jobs inside a step or with a `requestId`, or it fails permanently.
    */
   get client(): Client {
-    return withSendChecks(withAuthor(this.#backend.client, this.id), (handler) =>
-      this.#dedups || this.#attempt.hasEnded ? undefined : this.#flow.admitSend(handler),
-    );
+    return withSendChecks(withAuthor(this.#backend.client, this.id), (handler) => Execution.admitSend(this, handler));
+  }
+
+  /** Applies rule J17 to a job without a request id. It is static, so that handlers do not see it. */
+  static admitSend(execution: Execution, handler: string): Promise<void> | undefined {
+    return execution.#dedups || execution.#attempt.hasEnded ? undefined : execution.#flow.admitSend(handler);
   }
 
   toJSON(): Record<string, unknown> {

@@ -5,6 +5,7 @@ import { test } from "node:test";
 import { setTimeout as delay, setImmediate as nextTurn } from "node:timers/promises";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import {
+  Client,
   JournalMismatch,
   JournalOutcome,
   json,
@@ -241,6 +242,31 @@ test("a job that is sent between steps is sent once, or the flow is refused", as
     if (earlier) await run(earlier);
     assert.match(await run(code, { client: { send: sent, createMany: sent } }).then(String, String), expected);
     assert.equal(count, sends);
+  }
+});
+
+test("a send with the application's own client is not repeated either", async () => {
+  const mail = task("mail");
+  for (const send of [
+    (client, options) => client.send(mail, 1, options),
+    (client, options) => client.sendMany(mail, [1], options),
+    (client, options) => client.createWorkflow([{ name: "a", handler: "mail" }], options),
+  ]) {
+    const [{ run }, client] = [execution(), new Client()];
+    client.call = () => Promise.reject(new Error("sent"));
+    await assert.rejects(
+      run((x) => x.step("a", () => send(client), { maxAttempts: 1 }).finally(() => x.sleep(1))),
+      /sent/,
+    );
+    await assert.rejects(
+      run(() => send(client, { requestId: "a" })),
+      /sent/,
+    );
+    await assert.rejects(
+      run(() => send(client)),
+      /sends "mail" outside a step/,
+    );
+    client.close();
   }
 });
 

@@ -1,4 +1,4 @@
-/** Tells whether a call comes from a step's function, or from a spawn's iterable. */
+/** Tells whether a call comes from a step's function, from a spawn's iterable, or from the rest of a flow's handler. */
 
 import { AsyncLocalStorage } from "node:async_hooks";
 
@@ -8,12 +8,17 @@ export interface Scope {
   readonly key?: string;
 }
 
+/** The scope of a flow's handler, outside its steps and spawns. */
+interface HandlerScope {
+  admitSend(handler: string): Promise<void> | undefined;
+}
+
 // Before Node.js 24, each enabled storage slows down every promise of the process. So all runs share one, which is
 // enabled only while it has users.
-const storage = new AsyncLocalStorage<Scope>();
+const storage = new AsyncLocalStorage<Scope | HandlerScope>();
 let users = 0;
 
-export async function within<T>(scope: Scope, work: () => T | Promise<T>): Promise<T> {
+export async function within<T>(scope: Scope | HandlerScope, work: () => T | Promise<T>): Promise<T> {
   users++;
   try {
     return await storage.run(scope, work);
@@ -25,5 +30,11 @@ export async function within<T>(scope: Scope, work: () => T | Promise<T>): Promi
 /** Returns the scope of the innermost `within` around the caller, if it belongs to this run. */
 export function scopeIn(run: object): Scope | undefined {
   const scope = storage.getStore();
-  return scope?.run === run ? scope : undefined;
+  return scope && "run" in scope && scope.run === run ? scope : undefined;
+}
+
+/** Applies rule J17 if a flow's handler is about to create a job without a request id. Await any promise. */
+export function admitCallersSend(handler: string): Promise<void> | undefined {
+  const scope = storage.getStore();
+  return scope && "admitSend" in scope ? scope.admitSend(handler) : undefined;
 }

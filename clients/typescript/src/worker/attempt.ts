@@ -56,6 +56,7 @@ export class Attempt implements AttemptState {
     this.hasEntries = batch.hasJournalEntries(index);
     this.#hasDetailedJournals = batch.header.hasDetailedJournals;
     this.execution = new Execution(batch, index, owner.backend, this);
+    if (this.hasEntries) owner.handlers.flows.add(this.execution.job.handler);
   }
 
   get signal(): AbortSignal {
@@ -76,6 +77,7 @@ export class Attempt implements AttemptState {
     // Each concurrent step listens to the signal, and Node.js 20 warns of a leak beyond ten listeners.
     setMaxListeners(0, this.signal);
     const { backend, handlers } = this.owner;
+    handlers.flows.add(this.execution.job.handler);
     this.flow = new Flow({
       execution: this.execution,
       cluster: backend,

@@ -1,8 +1,9 @@
 /** The application's code in a worker: its handlers, the middleware around them, and its error hooks. */
 
-import type { Execution } from "../execution.js";
+import { Execution } from "../execution.js";
 import { failureOf, Snooze, unwrapFinal } from "../failures.js";
 import { awaitRaftschedHandler } from "../flow/branches.js";
+import { within } from "../flow/nesting.js";
 import { mask } from "../masking.js";
 import type { TaskLimits } from "../session/task-limits.js";
 import { type Decoder, decodePayload, type Encoded, encodeResult, isCopying, MAX_RESULT_BYTES } from "../values.js";
@@ -26,6 +27,12 @@ export interface Handler {
 export class Handlers {
   readonly byName = new Map<string, Handler>();
   readonly limits = new Map<string, TaskLimits>();
+  /**
+   * The handlers that are known to be flows, whose sends are checked with any client. Others are not, because that
+   * check slows down promises. A flow is known from its first call on this worker, or from a lease with a journal. So a
+   * send that has gone unnoticed is refused before a later run repeats it.
+   */
+  readonly flows = new Set<string>();
   readonly middleware: Middleware[] = [];
   readonly errorHooks: ErrorHook[] = [];
   /** The calls of error hooks that have not ended. They never reject. */
@@ -40,7 +47,10 @@ export class Handlers {
     if (!handler) throw new Snooze(UNKNOWN_HANDLER_DELAY_MS, `this worker has no handler "${execution.job.handler}"`);
     const middleware = this.middleware[depth];
     if (middleware) return middleware(execution, async () => this.call(payload, execution, depth + 1));
-    const result = handler.run(this.decode(payload, execution, handler), execution);
+    const value = this.decode(payload, execution, handler);
+    const result = this.flows.has(execution.job.handler)
+      ? within({ admitSend: (sent) => Execution.admitSend(execution, sent) }, () => handler.run(value, execution))
+      : handler.run(value, execution);
     return result instanceof Promise ? awaitRaftschedHandler(result) : result;
   }
 

@@ -72,6 +72,7 @@ export async function testAttempt<R>(
   if (!handlers.byName.has(task.handler)) throw invalid("task", `this worker has no handler "${task.handler}"`);
   const { payload, contentType } = encodePayload(value, task.payload);
   const { execution, flow } = runOf(task, contentType, options, handlers);
+  handlers.flows.add(task.handler);
   try {
     let result: Encoded;
     try {
