@@ -83,12 +83,21 @@ function changedPart(value: unknown): string | undefined {
   if (!names.length || Symbol.iterator in value || isNativeError(value)) {
     const type = Object.prototype.toString.call(value).slice(8, -1);
     if (type !== "Object") return ` is of the type ${type}`;
+    if (!names.length && hasMethods(value)) return ` is a ${value.constructor.name} without public fields`;
   }
   for (const name of names) {
     const changed = changedPart((value as Record<string, unknown>)[name]);
     if (changed) return `.${name}${changed}`;
   }
   return undefined;
+}
+
+/** Whether an object's class has methods or accessors, through which it may show private state. */
+function hasMethods(value: object): boolean {
+  const prototype = Object.getPrototypeOf(value);
+  // A plain object's prototype has none of its own, in any realm.
+  if (!prototype || !Object.getPrototypeOf(prototype)) return false;
+  return Object.getOwnPropertyNames(prototype).some((name) => name !== "constructor");
 }
 
 /** Encodes a handler's result. Throws a PermanentError if the result is not JSON or is too large. */

@@ -276,6 +276,13 @@ test("a value that JSON would change is refused, with its path", async () => {
   for (const value of [new Map([[1, 2]]), new Set(), NaN, -Infinity, /a/, new Date(NaN), new Int32Array(1), error]) {
     await assert.rejects(returning(value), /value\.rows\[0\] is .*JSON cannot hold/);
   }
+  class Money {
+    #cents = 5;
+    get cents() {
+      return this.#cents;
+    }
+  }
+  await assert.rejects(returning(new Money()), /value\.rows\[0\] is a Money without public fields/);
   class Row {
     id = 1;
   }
