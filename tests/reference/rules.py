@@ -97,14 +97,18 @@ def check_shares(world: World, taken: list[Execution]) -> None:
 
     Between equal numbers of slots, the used time decides. The model knows only that a handler has used none.
     """
-    served = Counter(world.seen.executions[one.id].handler for one in taken)
-    held = Counter(one.handler for one in world.seen.executions.values() if one.state == "RUNNING")
-    world.served_handlers |= served.keys()
-    # The most slots that a handler had when it got one more.
-    most = max(held[one] + count - 1 for one, count in served.items())
+    running = [one for one in world.seen.executions.values() if one.state == "RUNNING"]
+    held = Counter(one.handler for one in running)
+    # A handler has a share of its own in each namespace.
+    held_lanes = Counter((one.namespace, one.handler) for one in running)
+    served_lanes = Counter((one.spec.namespace, world.seen.executions[one.id].handler) for one in taken)
+    served = {handler for _, handler in served_lanes}
+    world.served_handlers |= served
+    # The most slots that a handler had in a namespace when it got one more there.
+    most = max(held_lanes[lane] + count - 1 for lane, count in served_lanes.items())
     world.passed_over = {
         one: world.passed_over.get(one, 0) + (held[one] < most or one not in world.served_handlers)
-        for one in handlers_with_work(world) - served.keys()
+        for one in handlers_with_work(world) - served
     }
     for handler, leases in world.passed_over.items():
         if leases > _MOST_LEASES_UNSERVED:
