@@ -49,7 +49,9 @@ def print_dry_run(connection: Connection, client: SyncClient, execution_ids: Seq
         print_json({"previews": [{"execution_id": number, **asdict(one)} for number, one in previews.items()]})
         return
     for number, preview in previews.items():
-        click.echo(_text(number, preview) or f"would replay {number}, and repeat no finished step")
+        click.echo(
+            _text(number, preview, afresh=choice.afresh) or f"would replay {number}, and repeat no finished step"
+        )
 
 
 def warn(client: SyncClient, execution_ids: Sequence[int], choice: Choice) -> None:
@@ -61,7 +63,7 @@ def warn(client: SyncClient, execution_ids: Sequence[int], choice: Choice) -> No
             # The replay reports that itself, returns the id of the earlier replay, or forgets no signal.
             continue
         if not preview.is_refused and (preview.warning or preview.forgotten_signals or preview.outdated_signals):
-            click.echo(_text(number, preview, is_replayed=True), err=True)
+            click.echo(_text(number, preview, afresh=choice.afresh, is_replayed=True), err=True)
 
 
 def _preview(client: SyncClient, execution_id: int, choice: Choice) -> ReplayPreview:
@@ -128,15 +130,17 @@ def _new_run_note(client: SyncClient, execution_id: int) -> str:
     )
 
 
-def _text(execution_id: int, preview: ReplayPreview, *, is_replayed: bool = False) -> str:
-    return "\n".join(map(escape_controls, _lines(execution_id, preview, is_replayed=is_replayed)))
+def _text(execution_id: int, preview: ReplayPreview, *, afresh: bool = False, is_replayed: bool = False) -> str:
+    return "\n".join(map(escape_controls, _lines(execution_id, preview, afresh=afresh, is_replayed=is_replayed)))
 
 
-def _lines(execution_id: int, preview: ReplayPreview, *, is_replayed: bool) -> Iterator[str]:
+def _lines(execution_id: int, preview: ReplayPreview, *, afresh: bool, is_replayed: bool) -> Iterator[str]:
     if preview.finished_steps:
         yield f"{counted(len(preview.finished_steps), 'finished step')} can run again:"
         yield from (f"  {name}" for name in preview.finished_steps)
-    if entries := preview.forgotten_entries:
+    if afresh and preview.forgotten_entries:
+        yield f"The replay of {execution_id} starts over. Any children run again as new jobs, with all their steps."
+    elif entries := preview.forgotten_entries:
         forgets = f"The replay forgets {entries:,} {'entry' if entries == 1 else 'entries'} of the journal"
         yield f"{forgets}." if preview.finished_steps else f"{forgets}, and no finished step."
     for name in preview.forgotten_signals or filter(None, [preview.forgotten_signal]):

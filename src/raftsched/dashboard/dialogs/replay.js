@@ -158,11 +158,9 @@ function consequences(preview, goesBack) {
   const steps = preview.finished_steps;
   const list = steps.map((name) => h("li", {}, visible(name)));
   return [
-    h(
-      "p",
-      {},
-      steps.length ? "These finished steps are forgotten, and can run again:" : "No finished step runs again.",
-    ),
+    steps.length > 0 && h("p", {}, "These finished steps are forgotten, and can run again:"),
+    // A start over also repeats the steps of children, which the preview does not list.
+    !steps.length && goesBack && h("p", {}, "No finished step runs again."),
     steps.length > 0 && h("ul", { "aria-label": "Finished steps that can run again" }, list),
     steps.length > 0 && goesBack && notice("warn", NOT_UNDONE),
     forgottenSignals(preview),

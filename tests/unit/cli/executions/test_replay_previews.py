@@ -108,6 +108,14 @@ def test_a_changed_payload_needs_a_choice(cluster: LocalCluster, options: str, r
     assert repeated_by_replay(cluster, *options.split()) == repeated
 
 
+def test_the_preview_of_a_start_over_says_that_children_run_again(cluster: LocalCluster) -> None:
+    run(cluster, "spawn charge, join, raise")
+    preview = cli.text("dead-letter", "replay", "1", "--afresh", "--dry-run")
+    assert "children run again" in preview
+    assert "no finished step" not in preview
+    assert repeated_by_replay(cluster, "1", "--afresh") == ["charge"]
+
+
 @pytest.mark.parametrize("options", ["--from ok --yes", "--afresh"])
 def test_no_signal_for_the_old_payload_counts_for_the_new_one(cluster: LocalCluster, options: str) -> None:
     run(cluster, "step a, await ok, step b, raise")
