@@ -11,8 +11,8 @@ import (
 
 // These errors lead from one try of a step to its loop of tries. No handler gets them.
 var (
-	errPaused  = errors.New("the try's failure is recorded with a pause")
-	errSnoozed = errors.New("the try has snoozed, and the step pauses in place")
+	errPaused     = errors.New("the try's failure is recorded with a pause")
+	errUnrecorded = errors.New("the step pauses in place, and its next try has the same entry")
 )
 
 // errAbandoned goes to a goroutine that has outlived its handler. No step records it, so the step stays open (J14).
@@ -61,7 +61,7 @@ func (c *call) step(ctx context.Context, policy *stepPolicy, work func() (any, e
 			t.notePause(failure, time.Since(c.entry.EndTime.AsTime()))
 		} else if isSettled(c.entry) {
 			return c.recall()
-		} else if stored, err := c.attempt(ctx, t, work); err == errSnoozed {
+		} else if stored, err := c.attempt(ctx, t, work); err == errUnrecorded {
 			if err := c.pauseInPlace(ctx, t); err != nil {
 				return nil, err
 			}
@@ -109,7 +109,7 @@ func (c *call) failTry(ctx context.Context, t *tries, err error, panicked, isSpa
 		}
 		t.pause = time.Duration(failure.RetryAfterMs) * time.Millisecond
 		t.last = cmp.Or(t.last, &StepError{Step: c.id.name, Class: "raftsched.Snooze", Message: failure.Error})
-		return errSnoozed
+		return errUnrecorded
 	}
 	isSpared = isSpared && e.grace == 0
 	pause, goesOn := policy.pauseAfter(failure, t, isSpared)
@@ -120,11 +120,15 @@ func (c *call) failTry(ctx context.Context, t *tries, err error, panicked, isSpa
 	e.client.logger.Warn("a try of a step has failed", "handler", e.Handler, "job", e.JobID, "step", c.id.name,
 		"try", t.failed+1, "pause", pause, "error", failure.Error)
 	// From here on, no call can make this entry concurrent if a sleep follows it.
-	c.beginPause(ctx)
+	sleeps := c.beginPause(ctx)
 	pauseMs, step := pause.Milliseconds(), c.stepCall()
 	step.Error = recordError(err, errorDetails{Panicked: panicked, PauseMs: &pauseMs, Spared: isSpared}, tokens)
 	step.IsRetried = e.isDetailed
 	t.notePause(rebuildError(c.id.name, step.Error), 0)
+	if !sleeps && !e.isDetailed {
+		// The readers of a journal without details expect a sleep after each recorded try.
+		return errUnrecorded
+	}
 	return cmp.Or(c.complete(nil, step), errPaused)
 }
 

@@ -11,6 +11,8 @@ import pytest
 
 from raftsched.client import Context, PermanentError, RetryPolicy, Snooze, Worker, current_context
 from raftsched.client.flows import sleeps
+from raftsched.dispatch.lease_features import ENCODED_FEATURES
+from raftsched.model import levels
 from raftsched.testing import LocalCluster
 from tests.unit.testing.timed_flows import DAY, THRICE, Service, finish
 
@@ -21,6 +23,15 @@ PATIENT = RetryPolicy(initial_backoff=DAY)
 def real_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     """Makes a pause in place take its time, which a simulated clock otherwise skips."""
     monkeypatch.setattr(sleeps, "is_clock_simulated", lambda: False)
+
+
+@pytest.fixture(params=[True, False], ids=["detailed", "plain"])
+def is_detailed(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> bool:
+    """Whether the leases announce detailed journals."""
+    if not request.param:
+        for level in ENCODED_FEATURES:
+            monkeypatch.setitem(ENCODED_FEATURES, level, ENCODED_FEATURES[levels.DETAILED_JOURNALS - 1])
+    return bool(request.param)
 
 
 def test_the_handler_never_sees_an_error_that_the_jobs_policy_outlasts(cluster: LocalCluster) -> None:
@@ -86,9 +97,20 @@ def test_tries_that_pause_in_place_are_counted_across_runs(cluster: LocalCluster
     assert (finish(cluster, flow, retry=THRICE).state, len(hotel.calls_s)) == ("DEAD_LETTER", 4)
 
 
+def test_only_a_detailed_journal_gets_the_tries_that_pause_in_place(cluster: LocalCluster, is_detailed: bool) -> None:
+    hotel = Service(cluster, *(OSError() for _ in range(9)))
+
+    async def flow(ctx: Context) -> None:
+        await asyncio.gather(ctx.astep("hotel", hotel.call), ctx.astep("car", int))
+
+    run = finish(cluster, flow, retry=THRICE)
+    entries = [entry.name for entry in cluster.client.journal(run.id)]
+    assert (run.state, len(hotel.calls_s), entries.count("hotel")) == ("DEAD_LETTER", 3, 3 if is_detailed else 1)
+
+
 @pytest.mark.usefixtures("real_pauses")
 @pytest.mark.parametrize("moment", ["pause", "snooze", "try fails", "try succeeds"])
-def test_no_try_overtakes_a_compensation(cluster: LocalCluster, moment: str) -> None:
+def test_no_try_overtakes_a_compensation(cluster: LocalCluster, moment: str, is_detailed: bool) -> None:
     effects, outcomes = [], []
 
     async def flow(ctx: Context) -> None:
@@ -113,10 +135,12 @@ def test_no_try_overtakes_a_compensation(cluster: LocalCluster, moment: str) -> 
             is_caught.set()
             await ctx.astep("cancel", effects.append, "cancel")
         outcomes.extend(type(one).__name__ for one in await asyncio.gather(booking, return_exceptions=True))
-        await ctx.asleep(1)
+        if is_detailed:
+            # Otherwise a later run orders the steps by their end times, which the simulated clock makes equal.
+            await ctx.asleep(1)
 
     assert (finish(cluster, flow, retry=PATIENT).state, effects) == ("SUCCEEDED", ["hotel", "cancel"])
-    assert outcomes == [{"snooze": "StepFailed", "try succeeds": "NoneType"}.get(moment, "OSError")] * 2
+    assert outcomes == [{"snooze": "StepFailed", "try succeeds": "NoneType"}.get(moment, "OSError")] * (1 + is_detailed)
 
 
 @pytest.mark.usefixtures("real_pauses")

@@ -284,9 +284,11 @@ export class Steps {
     settings.onRetry(`${which} of the step "${step.name}" has failed, and the next follows in ${pauseMs} ms`, failure);
     step.lastError = storeError(thrown, { pauseMs, isSpared });
     const isInPlace = this.#pausesInPlace(step);
+    if (isInPlace) step.pauseMs = pauseMs;
+    // The readers of a journal without details expect a sleep after each recorded try.
+    if (isInPlace && !settings.hasDetailedJournals) return "retried";
     const recording = this.#complete(step, { error: step.lastError, isRetried: true });
     await (isInPlace ? recording : this.#sleeping.add(recording.then(() => this.#sleep(step, pauseMs))));
-    if (isInPlace) step.pauseMs = pauseMs;
     step.repeat++;
     return "retried";
   }

@@ -152,7 +152,10 @@ class _Step:
                 if isinstance(outcome, bytes):
                     await self._await_turn()
                     return self._unless_cancelled(outcome)
+                has_entry = self._records_tries
                 await self._pause(outcome, is_in_place=not self._operation.is_pausing)
+                if not has_entry:
+                    continue
             elif (pause_ms := stored_pause_ms(entry.error)) is not None:
                 await self._resume_pause(entry, pause_ms)
             elif not self._run.is_left_behind(entry):
@@ -288,6 +291,11 @@ class _Step:
         return not (self._steps.must_stay or self._is_in_timeout)
 
     @property
+    def _records_tries(self) -> bool:
+        """False for a pause in place in a journal without details, whose readers expect a sleep after a try (J14)."""
+        return self._operation.is_pausing or self._steps.block.batch.has_detailed_journals
+
+    @property
     def _is_giving_up(self) -> bool:
         """Whether the function must not be called again, so that the next entry only records the step's end."""
         return self._cancellation is not None or (self._operation.gives_up and self._last_error is not None)
@@ -329,7 +337,8 @@ class _Step:
         if self._may_suspend and not self._run.is_closed:
             self._run.begin_pause_if_alone(operation)
         self._last_error, stored = error, stored_error(error, pause_ms, is_spared=is_spared)
-        await self._ask(self._completion(b"", error=stored, is_retried=steps.block.batch.has_detailed_journals))
+        if self._records_tries:
+            await self._ask(self._completion(b"", error=stored, is_retried=steps.block.batch.has_detailed_journals))
         if sleeps.is_clock_simulated() and self._own_policy is None and steps.retried_error is None:
             steps.retried_error = error
             error.add_note(
