@@ -265,6 +265,38 @@ def test_a_retry_does_not_repeat_a_loose_send(cluster: LocalCluster, start: Star
     assert "sends receipt outside of a step" in ended.error
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize(("is_loose", "expected"), [(False, ("SUCCEEDED", 6)), (True, ("DEAD_LETTER", 3))])
+def test_a_middleware_sends_in_every_run_but_its_flow_does_not(
+    app: Worker, cluster: LocalCluster, start: Start, is_async: bool, is_loose: bool, expected: tuple[str, int]
+) -> None:
+    errors = [None, ConnectionError(), None]
+
+    @app.middleware
+    def audited(_ctx: Context) -> Iterator[None]:
+        cluster.client.create("audit")
+        try:
+            yield
+        finally:
+            cluster.client.create("audit")
+
+    def load() -> None:
+        if error := errors.pop():
+            raise error
+        if is_loose:
+            cluster.client.create("audit")
+
+    def flow(ctx: Context) -> None:
+        load()
+        ctx.sleep(60)
+
+    async def async_flow(ctx: Context) -> None:
+        load()
+        await ctx.asleep(60)
+
+    assert (start(async_flow if is_async else flow)(HOUR).state, len(cluster.jobs("audit"))) == expected
+
+
 def test_other_sends_are_made_once(cluster: LocalCluster, start: Start, send: Any) -> None:
     errors = [ConnectionError(), ConnectionError()]
 

@@ -15,6 +15,8 @@ class Host(Protocol):
 running: ContextVar[Any] = ContextVar("raftsched_execution", default=None)
 # Whether the caller is in a `dedup` block whose key it has claimed.
 in_dedup: ContextVar[bool] = ContextVar("raftsched_in_dedup", default=False)
+# Whether the caller is a middleware, and not the handler inside it. Its sends are meant to happen in every run.
+in_middleware: ContextVar[bool] = ContextVar("raftsched_in_middleware", default=False)
 # Any thread may add to this set or copy it, which a WeakSet does not allow.
 _hosts: set[ref[Host]] = set()
 
@@ -26,7 +28,7 @@ def add_host(host: Host) -> None:
 
 def note_send(handler: str, request_id: str | None) -> None:
     """Precedes every creation of a job or a run. Raises if a flow would repeat it; see `Run.note_send`."""
-    if request_id is None and (context := running.get()) is not None and not in_dedup.get():
+    if request_id is None and (context := running.get()) is not None and not (in_dedup.get() or in_middleware.get()):
         context.note_send(handler)
 
 

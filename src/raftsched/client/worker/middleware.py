@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, contextmanager
 from typing import Any
 
+from raftsched.client.attempt.current import in_middleware
 from raftsched.client.context import Context
 from raftsched.client.errors import InvalidField
 
@@ -62,14 +63,32 @@ class _Layer:
         return _Layer, (self._middleware, self._inner)
 
     def call(self, context: Context, payload: bytes) -> Any:
-        with self._manager(context):
+        with _Marking(is_middleware=True), self._manager(context), _Marking(is_middleware=False):
             return self._inner(context, payload)
 
     async def acall(self, context: Context, payload: bytes) -> Any:
-        manager = self._manager(context)
-        if hasattr(manager, "__aenter__"):
-            async with manager:
-                return await self._inner(context, payload)
-        else:
-            with manager:
-                return await self._inner(context, payload)
+        with _Marking(is_middleware=True):
+            manager = self._manager(context)
+            if hasattr(manager, "__aenter__"):
+                async with manager:
+                    with _Marking(is_middleware=False):
+                        return await self._inner(context, payload)
+            else:
+                with manager, _Marking(is_middleware=False):
+                    return await self._inner(context, payload)
+
+
+class _Marking:
+    """Sets `in_middleware` for a block. It is a class because `contextmanager` is several times slower."""
+
+    __slots__ = ("_is_middleware", "_was_middleware")
+
+    def __init__(self, *, is_middleware: bool) -> None:
+        self._is_middleware = is_middleware
+
+    def __enter__(self) -> None:
+        self._was_middleware = in_middleware.get()
+        in_middleware.set(self._is_middleware)
+
+    def __exit__(self, *_: object) -> None:
+        in_middleware.set(self._was_middleware)
