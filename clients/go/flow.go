@@ -66,8 +66,8 @@ type flow struct {
 	performing map[string]string
 	order      stepOrder
 	// hasNewError means that a concurrent step has returned an error, and that the handler's own goroutine has made no
-	// new call since. beside counts the steps with isBeside. The concurrent steps with entries before the position
-	// overtaken get no further try (J19).
+	// new call since. beside counts the steps with isBeside. A concurrent step that begins with an entry before the
+	// position overtaken gets no further try (J19).
 	hasNewError       bool
 	beside, overtaken int
 	// displaced is the duration of the entry that the latest sleep has taken, if an inserted sleep may have done so (J13).
@@ -100,9 +100,8 @@ type call struct {
 	// hasFailed means that the step returns an error of its own. isBeside means that another step has done so during this
 	// one.
 	hasFailed, isBeside bool
-	// givesUp is closed by stopTries, when the step may begin no further try.
-	givesUp   chan struct{}
-	stopTries func()
+	// givesUp means that a later run has come to the step too late: a further try could overtake a compensation (J19).
+	givesUp bool
 	// turn is the place of a concurrent step's outcome in the order, or nil.
 	turn *turn
 }
@@ -287,11 +286,7 @@ func (f *flow) begin(id callID) (*call, error) {
 	}
 	c := &call{flow: f, id: id, entry: f.journal.reach(id), number: f.begun, overlaps: f.hasStepOrSpawn()}
 	if id.entryType == stepEntry {
-		f.steps[c], c.givesUp = true, make(chan struct{})
-		c.stopTries = sync.OnceFunc(func() { close(c.givesUp) })
-		if c.entry.GetConcurrent() && f.journal.positions[id] < f.overtaken {
-			c.stopTries()
-		}
+		f.steps[c], c.givesUp = true, c.entry.GetConcurrent() && f.journal.positions[id] < f.overtaken
 		if pausedError(c.entry) != nil && !c.hasOverlapped() {
 			f.pausing = c
 		}
@@ -311,7 +306,7 @@ func (f *flow) mustWait(id callID) bool {
 	}
 	id.repeat = f.repeats[id]
 	// Steps that only await their turns must not make a wait or a spawn overlap with them.
-	return f.stopOtherTries(id) || id.entryType != stepEntry && f.order.waiting > 0 && f.order.waiting == len(f.steps)
+	return f.followsOtherSteps(id) || id.entryType != stepEntry && f.order.waiting > 0 && f.order.waiting == len(f.steps)
 }
 
 // hasStepOrSpawn reports whether one is in progress. The caller holds the lock.

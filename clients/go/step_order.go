@@ -176,10 +176,10 @@ func (c *call) leaveStep() {
 	c.changed.Broadcast()
 }
 
-// stopOtherTries applies J19 to a call that is about to begin, and reports whether it must wait for other steps. They
-// give up only for the handler's own goroutine, since another one's call is more often unrelated to them. The caller
-// holds the lock.
-func (f *flow) stopOtherTries(id callID) (mustWait bool) {
+// followsOtherSteps applies J19 to a call that is about to begin, and reports whether it must wait for other steps.
+// They keep their tries until their contexts end, since the handler may still want their results. The caller holds the
+// lock.
+func (f *flow) followsOtherSteps(id callID) (mustWait bool) {
 	position, found := f.journal.positions[id]
 	if !found {
 		position = len(f.journal.entries)
@@ -189,11 +189,6 @@ func (f *flow) stopOtherTries(id callID) (mustWait bool) {
 	}
 	if f.hasNewError && isInside(handler.recovering) {
 		f.hasNewError, f.overtaken = false, max(f.overtaken, position)
-		for other := range f.steps {
-			if other.isBeside {
-				other.stopTries()
-			}
-		}
 	}
 	return f.beside > 0
 }

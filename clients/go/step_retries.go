@@ -113,7 +113,7 @@ func (c *call) failTry(ctx context.Context, t *tries, err error, panicked, isSpa
 	}
 	isSpared = isSpared && e.grace == 0
 	pause, goesOn := policy.pauseAfter(failure, t, isSpared)
-	if !goesOn || c.hasGivenUp() {
+	if !goesOn || c.givesUp {
 		c.isLastTry, c.isExhausted = true, policy.mayRetry(failure)
 		return c.fail(err, panicked)
 	}
@@ -130,15 +130,6 @@ func (c *call) failTry(ctx context.Context, t *tries, err error, panicked, isSpa
 		return errUnrecorded
 	}
 	return cmp.Or(c.complete(nil, step), errPaused)
-}
-
-func (c *call) hasGivenUp() bool {
-	select {
-	case <-c.givesUp:
-		return true
-	default:
-		return false
-	}
 }
 
 // beginPause reports whether the execution may be suspended for the step's pause. If so, it holds back new calls.
@@ -212,8 +203,8 @@ func (c *call) awaitNextTry(ctx context.Context, t *tries) error {
 // pauseInPlace blocks for the pause after a try. It returns nil if the step may be claimed again.
 func (c *call) pauseInPlace(ctx context.Context, t *tries) error {
 	e, pause := c.e, t.pause
-	if e.client.harness != nil && t.policy == nil {
-		// A job's default policy would hold a test up for most of an hour.
+	// A job's default policy would hold a test up for most of an hour.
+	if c.givesUp || e.client.harness != nil && t.policy == nil {
 		pause = 0
 	}
 	var draining <-chan struct{}
@@ -226,7 +217,6 @@ func (c *call) pauseInPlace(ctx context.Context, t *tries) error {
 	case <-e.ctx.Done():
 	case <-c.over:
 	case <-c.returned:
-	case <-c.givesUp:
 	case <-draining:
 	}
 	switch cause := cmp.Or(e.endedBy(), e.stoppedBy()); {

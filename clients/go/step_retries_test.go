@@ -343,9 +343,10 @@ func TestNoTryOvertakesACompensationInAnyRun(t *testing.T) {
 		d := &deployments{}
 		equal(t, d.resume(t.Context(), func() error {
 			ended := make(chan error, 3)
+			ctx, cancel := context.WithCancel(d.ctx)
 			for name, takes := range map[string]time.Duration{"hotel": time.Second, "car": time.Minute, "flight": 2 * time.Second} {
 				go func() {
-					_, err := RunStepWithRetry(d.ctx, d.Execution, name, func() (any, error) {
+					_, err := RunStepWithRetry(ctx, d.Execution, name, func() (any, error) {
 						time.Sleep(takes)
 						d.flow.Load().locked(func() { d.effects = append(d.effects, name) })
 						return nil, WithClass(io.EOF, name)
@@ -354,11 +355,32 @@ func TestNoTryOvertakesACompensationInAnyRun(t *testing.T) {
 				}()
 			}
 			equal(t, as[*StepError](<-ended).Step, "flight")
+			cancel()
 			err := d.do("refund", nil)
-			equal(t, []bool{errors.Is(<-ended, io.EOF), errors.Is(<-ended, io.EOF)}, []bool{true, true})
+			equal(t, []bool{errors.Is(<-ended, context.Canceled), errors.Is(<-ended, io.EOF)}, []bool{true, true})
 			return cmp.Or(err, d.Sleep(d.ctx, 24*time.Hour))
 		}), nil)
 		equal(t, d.effects, []string{"hotel", "flight", "car", "refund"})
+	})
+}
+
+func TestAHandlerThatCollectsOutcomesLeavesTheStepsTheirTries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, ada, bob := &deployments{}, failing(io.EOF, io.EOF), failing(Permanent(errDeclined))
+		equal(t, d.resume(t.Context(), func() error {
+			ended := make(chan error, 2)
+			pay := func(name string, takes time.Duration, card func() error) {
+				go func() {
+					ended <- d.retry("pay "+name, func() error { time.Sleep(takes); return card() }, Retry(3, time.Hour))
+				}()
+				synctest.Wait()
+			}
+			pay("ada", time.Second, ada)
+			pay("bob", time.Minute, bob)
+			equal(t, errors.Is(<-ended, errDeclined), true)
+			return cmp.Or(d.do("mail bob", nil), <-ended, d.Sleep(d.ctx, time.Hour))
+		}), nil)
+		equal(t, d.effects, []string{"pay ada", "pay bob", "pay ada", "pay ada", "mail bob"})
 	})
 }
 

@@ -96,7 +96,7 @@ func (c *call) attempt(ctx context.Context, t *tries, work func() (any, error)) 
 		return claim.Result, nil
 	case !claim.Claimed:
 		return nil, c.end(fmt.Errorf("%w %q", ErrKeyBusy, c.stepKey()))
-	case t.last != nil && c.hasGivenUp():
+	case t.last != nil && c.givesUp:
 		// This entry tells later runs that no try follows the pause.
 		c.isLastTry, c.isExhausted = true, true
 		return nil, c.fail(t.last, t.last.details.Panicked)

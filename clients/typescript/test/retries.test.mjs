@@ -172,7 +172,9 @@ test("a handler that only waits for all its steps leaves them all their tries", 
 
 test("a branch that goes on leaves the others their tries, and waits for them", async () => {
   const detached = (branches) => new Promise((done) => Promise.all(branches).then(() => done()));
-  for (const join of [(all) => Promise.all(all), (all) => Promise.allSettled(all), detached]) {
+  const inTurn = async ([ada, bob]) => [await bob, await ada];
+  const asTheyEnd = (all) => Promise.race(all).then(() => Promise.all(all));
+  for (const join of [(all) => Promise.all(all), (all) => Promise.allSettled(all), detached, inTurn, asTheyEnd]) {
     const [flaky, triesAtMail] = [down(2), []];
     await report((x) => {
       async function pay(name, card) {

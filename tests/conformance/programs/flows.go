@@ -193,6 +193,8 @@ func (r *run) act(ctx context.Context, a action) (err error) {
 			r.notes = append(r.notes, <-ended...)
 		}
 	case "race":
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
 		ended := make(chan error, len(a.Body))
 		for _, one := range a.Body {
 			go func() { ended <- (&run{e: r.e, flow: r.flow}).run(ctx, []action{one}) }()

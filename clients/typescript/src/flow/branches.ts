@@ -17,6 +17,11 @@ export function isHandlersOwnCall(): boolean {
   return end >= 0 && frames.slice(0, end).every((frame) => typeof frame.getPromiseIndex?.() !== "number");
 }
 
+/** Whether an error that the caller throws is on its way to a `Promise.all`, which would leave its other promises behind. */
+export function isInPromiseAll(): boolean {
+  return asyncStack().some((frame) => frame.isPromiseAll?.());
+}
+
 function asyncStack(): NodeJS.CallSite[] {
   const { prepareStackTrace, stackTraceLimit } = Error;
   // Unlike an assignment, this does not throw under --frozen-intrinsics.

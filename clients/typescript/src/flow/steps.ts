@@ -8,7 +8,7 @@ import { type JournalEntry, JournalEntryType, JournalOutcome } from "../gen/raft
 import { ResultEncoding } from "../gen/raftsched/v1/execution_pb.js";
 import type { RetryOptions } from "../job-options.js";
 import { type Decoder, decodeStored, encodeResult, json, MAX_STEP_BYTES } from "../values.js";
-import { isHandlersOwnCall } from "./branches.js";
+import { isHandlersOwnCall, isInPromiseAll } from "./branches.js";
 import { isSettled, SLEEP_SIGNAL } from "./journal.js";
 import { scopeIn, within } from "./nesting.js";
 import type { Overlap } from "./overlaps.js";
@@ -45,6 +45,8 @@ interface Step {
   lastError?: StoredError;
   /** The pause in place that is to precede the next try. */
   pauseMs?: number;
+  /** Set when another step's error has gone to a `Promise.all`, so that the handler may no longer await this one. */
+  isLeftBehind?: true;
   /** Set when the step must begin no further try (rule J19). */
   givesUp?: true;
   /** Ends the current pause in place. */
@@ -75,13 +77,14 @@ export class Steps {
 
   /**
    * Call this before each call of the handler, which may be a compensation (rule J19). If a step's error has reached
-   * the handler, the returned promise resolves when the steps that were then in progress have ended. They give up for
-   * the handler's own call, but keep their tries for a branch's, which is more often unrelated to them.
+   * the handler, the returned promise resolves when the steps that were then in progress have ended. They give up only
+   * for the handler's own call after a rejected `Promise.all`. Otherwise the handler may still want their results.
    */
   endSiblings(): Promise<void> | undefined {
     if (!this.#siblings.size || scopeIn(this.run)) return undefined;
     if (isHandlersOwnCall()) {
       for (const step of this.#siblings) {
+        if (!step.isLeftBehind) continue;
         step.givesUp = true;
         step.wake?.abort();
       }
@@ -102,7 +105,7 @@ export class Steps {
     const policy = this.#policyOf(options);
     const ending = this.endSiblings();
     if (ending) await ending;
-    const result = await this.called.add(
+    const calling = this.called.add(
       run.overlaps.during("step", name, (overlap) => {
         run.unhandled.onCall();
         const repeat = this.#repeats.get(name) ?? 0;
@@ -112,6 +115,13 @@ export class Steps {
         return outcome;
       }),
     );
+    let result: Uint8Array;
+    try {
+      result = await calling;
+    } catch (error) {
+      if (this.#siblings.size && isInPromiseAll()) for (const step of this.#siblings) step.isLeftBehind = true;
+      throw error;
+    }
     run.unhandled.supersede({ type: JournalEntryType.STEP, name });
     try {
       // The first run decodes the value too, so that it sees what later runs will see.
