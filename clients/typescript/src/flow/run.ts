@@ -46,6 +46,8 @@ export interface RunSettings {
   /** Set in a handler's test, where a step's pause takes no time. */
   readonly skipsPauses?: boolean;
   log(text: string): void;
+  /** Is told of each call that has an entry in the journal, or will get one. */
+  onCall?(): void;
   /** Is told of each call at which the cluster resets the execution's attempts. */
   onAttemptsReset?(): void;
   /** Is told of each failed try of a step that the handler does not see. */
@@ -128,6 +130,7 @@ export class Run {
 
   /** Finds a call's entry. Unless that is `settled`, the call has been compared with the journal, and is to be sent. */
   async reach(call: Call): Promise<{ entry?: JournalEntry; settled?: JournalEntry }> {
+    this.settings.onCall?.();
     const isNewStage = call.type !== JournalEntryType.STEP && call.type !== JournalEntryType.PATCH;
     if (isNewStage) this.unhandled.onCall();
     for (const error of this.failedLists.values()) throw this.end(error);

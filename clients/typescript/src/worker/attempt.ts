@@ -77,13 +77,13 @@ export class Attempt implements AttemptState {
     // Each concurrent step listens to the signal, and Node.js 20 warns of a leak beyond ten listeners.
     setMaxListeners(0, this.signal);
     const { backend, handlers } = this.owner;
-    handlers.flows.add(this.execution.job.handler);
     this.flow = new Flow({
       execution: this.execution,
       cluster: backend,
       hasEntries: this.hasEntries,
       hasDetailedJournals: this.#hasDetailedJournals,
       log: (text) => handlers.log("warn", text),
+      onCall: () => handlers.flows.add(this.execution.job.handler),
       onAttemptsReset: () => this.states.resetAttempts(this.index),
       onRetry: (text, { errorClass, error }) => {
         const { jobId, job } = this.execution;
