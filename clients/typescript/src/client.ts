@@ -4,7 +4,7 @@ import { create, type DescMessage, type MessageInitShape, type MessageShape, toB
 import { status } from "@grpc/grpc-js";
 import { CALL_OPTIONS, type CallOptions, Channels } from "./channels.js";
 import { fromStatus, invalid, RaftschedError } from "./errors.js";
-import { admitCallersSend } from "./flow/nesting.js";
+import { checkSendsOfFlows } from "./flow/sends.js";
 import { ChildService, type JournalEntry } from "./gen/raftsched/v1/child_pb.js";
 import { type Execution, ExecutionService, ExecutionState, ResultEncoding } from "./gen/raftsched/v1/execution_pb.js";
 import {
@@ -83,6 +83,10 @@ const LINEARIZABLE = { linearizable: true };
  * however often it is sent. A read sees at least the client's own writes. Failed calls reject with a RaftschedError.
  */
 export class Client extends Channels {
+  static {
+    checkSendsOfFlows(Client.prototype);
+  }
+
   readonly #longPolls = new LongPolls(this);
 
   /** Registers a job. */
@@ -90,8 +94,6 @@ export class Client extends Channels {
     checkType("options", options, "an object");
     const { requestId, signal, timeoutMs, ...settings } = options;
     const request = { job: jobOf(handler, settings, true), requestId };
-    const admitting = requestId === undefined && admitCallersSend(handler);
-    if (admitting) await admitting;
     return createdJob(await this.call(JobService.method.createJob, request, { signal, timeoutMs }));
   }
 
@@ -107,9 +109,6 @@ export class Client extends Channels {
   async createMany(jobs: readonly NewJob[], { requestId, ...options }: ChangeOptions = {}): Promise<CreatedJob[]> {
     checkType("jobs", jobs, "a list");
     if (requestId === undefined) {
-      const loose = jobs.find((job) => job.requestId === undefined);
-      const admitting = loose && admitCallersSend(loose.handler);
-      if (admitting) await admitting;
       return await this.requestIds.during((nextId) => this.createMany(jobs, { ...options, requestId: nextId() }));
     }
     checkOptions(options, CALL_OPTIONS);
@@ -163,8 +162,6 @@ export class Client extends Channels {
       rule,
       job: jobOf(handler, settings, !dependsOn?.length),
     }));
-    const admitting = requestId === undefined && steps[0] && admitCallersSend(steps[0].handler);
-    if (admitting) await admitting;
     return this.call(WorkflowService.method.createWorkflow, { nodes, requestId }, options);
   }
 

@@ -290,7 +290,16 @@ export class Execution {
    *
    * @example await execution.step("charge", charge, { maxAttempts: 10, backoffMs: 5_000 });
    */
-  async step<T>(name: string, work: () => T | Promise<T>, options: Decoder<T> | StepOptions<T> = {}): Promise<T> {
+  step<T>(name: string, work: () => T | Promise<T>, options: Decoder<T> | StepOptions<T> = {}): Promise<T> {
+    const calling: Promise<T> = this.#step(name, work, options).catch((error) => {
+      // A drain or a cancel rejects all steps at once. One that the handler has yet to await must not end the process.
+      if (this.#attempt.flow?.hasEndedWith(error)) calling.catch(() => {});
+      throw error;
+    });
+    return calling;
+  }
+
+  async #step<T>(name: string, work: () => T | Promise<T>, options: Decoder<T> | StepOptions<T>): Promise<T> {
     checkType("work", work, "a function");
     const settings = typeof options === "function" ? { decode: options } : options;
     checkOptions(settings, STEP_OPTIONS);

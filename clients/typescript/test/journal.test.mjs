@@ -11,6 +11,7 @@ import {
   json,
   PermanentError,
   RetryAfter,
+  Snooze,
   StepFailed,
   JournalEntryType as Type,
   task,
@@ -268,6 +269,25 @@ test("a send with the application's own client is not repeated either", async ()
     );
     client.close();
   }
+});
+
+test("the end of a run is no unhandled rejection of a send or step that nobody awaits", async () => {
+  const client = new Client();
+  for (const send of [() => client.send(task("mail"), 1), (x) => x.client.create("mail")]) {
+    const { run } = execution();
+    await run((x) => x.sleep(1));
+    const code = (x) => void send(x) ?? x.sleep(1);
+    await assert.rejects(run(code, { client }), /sends "mail" outside a step/);
+    await nextTurn();
+  }
+  client.close();
+
+  const inTurn = async (x) => {
+    const [a, b] = ["a", "b"].map((name) => x.step(name, assert.fail));
+    return [await a, await b];
+  };
+  await assert.rejects(execution().run(inTurn, { draining: AbortSignal.abort() }), Snooze);
+  await nextTurn();
 });
 
 test("a value that JSON would change is refused, with its path", async () => {

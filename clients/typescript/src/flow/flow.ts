@@ -59,12 +59,17 @@ export class Flow {
     return scopeIn(this.#run)?.key;
   }
 
+  /** Whether the worker reports this error, whatever the handler does with it. */
+  hasEndedWith(error: unknown): boolean {
+    return error === this.#run.ended;
+  }
+
   /** Applies rule J17 before the caller creates a job without a request id. The call must await any promise. */
   admitSend(handler: string): Promise<void> | undefined {
     const run = this.#run;
     if (scopeIn(run) || run.closed || run.settings.execution.signal.aborted) return undefined;
     // A `catch` or `finally` block also runs when the handler leaves for a wait.
-    run.admit();
+    if (run.ended) return Promise.reject(run.ended);
     run.looseSend = handler;
     if (!run.settings.hasEntries) return undefined;
     return run.read().then(() => {

@@ -8,9 +8,12 @@ export interface Scope {
   readonly key?: string;
 }
 
+/** Applies rule J17 to a job without a request id. The send must await any promise. */
+export type AdmitSend = (handler: string) => Promise<void> | undefined;
+
 /** The scope of a flow's handler, outside its steps and spawns. */
 interface HandlerScope {
-  admitSend(handler: string): Promise<void> | undefined;
+  readonly admitSend: AdmitSend;
 }
 
 // Before Node.js 24, each enabled storage slows down every promise of the process. So all runs share one, which is
@@ -33,8 +36,8 @@ export function scopeIn(run: object): Scope | undefined {
   return scope && "run" in scope && scope.run === run ? scope : undefined;
 }
 
-/** Applies rule J17 if a flow's handler is about to create a job without a request id. Await any promise. */
-export function admitCallersSend(handler: string): Promise<void> | undefined {
+/** Returns the check of the caller's sends, if the caller is a flow's handler. */
+export function callersAdmitSend(): AdmitSend | undefined {
   const scope = storage.getStore();
-  return scope && "admitSend" in scope ? scope.admitSend(handler) : undefined;
+  return scope && "admitSend" in scope ? scope.admitSend : undefined;
 }
