@@ -65,6 +65,8 @@ type Execution struct {
 	// looseSend names the task of the run's first loose send (J17). deduplicating counts the functions that Dedup runs.
 	looseSend     atomic.Pointer[string]
 	deduplicating atomic.Int32
+	// isInMiddleware means that the handler's function has not begun or has returned, so a send is meant for each run.
+	isInMiddleware atomic.Bool
 	// grace is the grace time of a run that starts at most once, and otherwise 0.
 	grace time.Duration
 }

@@ -16,7 +16,7 @@ func checkLooseSend(ctx context.Context, request any) error {
 		return nil
 	}
 	e, _ := ctx.Value(runningKey{}).(*Execution)
-	if e == nil || e.deduplicating.Load() > 0 {
+	if e == nil || e.deduplicating.Load() > 0 || e.isInMiddleware.Load() {
 		return nil
 	}
 	task := job.Handler

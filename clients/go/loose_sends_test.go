@@ -2,6 +2,7 @@ package raftsched
 
 import (
 	"cmp"
+	"context"
 	"io"
 	"strings"
 	"testing"
@@ -41,4 +42,31 @@ func TestASendBeforeAStoredWaitNeedsARequestID(t *testing.T) {
 	equal(t, d.attempt(t.Context(), func() error { return cmp.Or(d.send(RequestID("id")), d.Sleep(d.ctx, time.Hour)) }), ErrSuspended)
 	err := d.attempt(t.Context(), func() error { return d.send() })
 	equal(t, []any{len(d.Created()), strings.Contains(err.Error(), `"sample" outside a step`)}, []any{1, true})
+}
+
+func TestMiddlewareMayCreateJobsAroundEachRun(t *testing.T) {
+	send := func(ctx context.Context, e *Execution) error {
+		_, err := sample.Create(ctx, e.Client(), "")
+		return err
+	}
+	audit := func(ctx context.Context, e *Execution, next func(context.Context) error) error {
+		return cmp.Or(send(ctx, e), next(ctx), send(ctx, e))
+	}
+	for _, isLoose := range []bool{false, true} {
+		h := &Harness{Worker: &Worker{Middleware: []Middleware{audit, audit}}}
+		sample.Handle(h.Worker, func(ctx context.Context, e *Execution, _ string) (string, error) {
+			if isLoose {
+				equal(t, send(ctx, e), nil)
+			}
+			return "", e.Sleep(ctx, time.Hour)
+		})
+		_, err := sample.Test(t.Context(), h, "")
+		if isLoose {
+			equal(t, strings.Contains(err.Error(), "outside a step"), true)
+			continue
+		}
+		equal(t, err, ErrSuspended)
+		_, err = sample.Test(t.Context(), h, "")
+		equal(t, []any{err, len(h.Created())}, []any{nil, 8})
+	}
 }

@@ -31,7 +31,10 @@ func (r registration) within(middleware []Middleware) handler {
 	for _, around := range slices.Backward(middleware) {
 		inner := h
 		h = func(ctx context.Context, e *Execution, payload []byte) (result encoded, err error) {
+			e.isInMiddleware.Store(true)
 			err = around(ctx, e, func(ctx context.Context) (err error) {
+				e.isInMiddleware.Store(false)
+				defer e.isInMiddleware.Store(true)
 				result, err = inner.recovering(ctx, e, payload)
 				return err
 			})

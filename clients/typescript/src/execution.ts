@@ -78,6 +78,7 @@ export class Execution {
   readonly #attempt: AttemptState;
   /** Counts the functions of `dedup` that are in progress. Later runs do not repeat their sends. */
   #dedups = 0;
+  #isInMiddleware = false;
 
   constructor(batch: Batch, index: number, backend: Backend, attempt: AttemptState) {
     this.id = batch.executionId(index);
@@ -125,7 +126,13 @@ export class Execution {
 
   /** Applies rule J17 to a job without a request id. It is static, so that handlers do not see it. */
   static admitSend(execution: Execution, handler: string): Promise<void> | undefined {
-    return execution.#dedups || execution.#attempt.hasEnded ? undefined : execution.#flow.admitSend(handler);
+    if (execution.#dedups || execution.#isInMiddleware || execution.#attempt.hasEnded) return undefined;
+    return execution.#flow.admitSend(handler);
+  }
+
+  /** Notes whether middleware runs instead of the handler. Its sends are meant to happen in each run. */
+  static setInMiddleware(execution: Execution, isInMiddleware: boolean): void {
+    execution.#isInMiddleware = isInMiddleware;
   }
 
   toJSON(): Record<string, unknown> {

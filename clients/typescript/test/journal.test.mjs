@@ -15,6 +15,7 @@ import {
   StepFailed,
   JournalEntryType as Type,
   task,
+  Worker,
 } from "raftsched";
 import { failureOf } from "../dist/cjs/failures.js";
 import { identityOf, Journal } from "../dist/cjs/flow/journal.js";
@@ -269,6 +270,22 @@ test("a send with the application's own client is not repeated either", async ()
     );
     client.close();
   }
+});
+
+test("middleware may send around each run", async () => {
+  const [flow, journal, sent] = [task("flow"), [], []];
+  const client = { create: async (handler) => sent.push(handler) };
+  const run = (code) =>
+    new Worker()
+      .use((x, next) => x.client.create("before").then(() => next().finally(() => x.client.create("after"))))
+      .handle(flow, (_, x) => code(x))
+      .test(flow, null, { journal, client });
+  await run((x) => x.sleep(1));
+  await assert.rejects(
+    run((x) => x.client.create("mail")),
+    /sends "mail" outside a step/,
+  );
+  assert.deepEqual(sent, ["before", "after", "before", "after"]);
 });
 
 test("the end of a run is no unhandled rejection of a send or step that nobody awaits", async () => {

@@ -46,7 +46,16 @@ export class Handlers {
     const handler = this.byName.get(execution.job.handler);
     if (!handler) throw new Snooze(UNKNOWN_HANDLER_DELAY_MS, `this worker has no handler "${execution.job.handler}"`);
     const middleware = this.middleware[depth];
-    if (middleware) return middleware(execution, async () => this.call(payload, execution, depth + 1));
+    Execution.setInMiddleware(execution, !!middleware);
+    if (middleware) {
+      return middleware(execution, async () => {
+        try {
+          return await this.call(payload, execution, depth + 1);
+        } finally {
+          Execution.setInMiddleware(execution, true);
+        }
+      });
+    }
     const value = this.decode(payload, execution, handler);
     const result = this.flows.has(execution.job.handler)
       ? within({ admitSend: (sent) => Execution.admitSend(execution, sent) }, () => handler.run(value, execution))
