@@ -310,3 +310,26 @@ test("outcomes in shared memory are reported under ids of any size, and failures
     [ids[2], "é", ids[3], "ü"],
   );
 });
+
+test("a payload with a key or a choice that a schema lacks waits for a newer worker", async () => {
+  const outcomeOf = (issue) => {
+    const payload = json(() => {
+      throw Object.assign(new Error("invalid"), { issues: [issue] });
+    });
+    const pay = task("pay", { payload });
+    const worker = new Worker({ logger: { info() {}, warn() {} } }).handle(pay, assert.fail);
+    return worker.test(pay, {}).catch((error) => error.name);
+  };
+  for (const issue of [
+    { code: "unrecognized_keys" },
+    { code: "invalid_value" },
+    { code: "invalid_union", discriminator: "kind" },
+    { type: "strict_object", expected: "never" },
+    { type: "picklist" },
+  ]) {
+    assert.equal(await outcomeOf(issue), "raftsched.UnknownField");
+  }
+  for (const issue of [{ code: "invalid_type" }, { code: "invalid_union" }, { type: "number" }]) {
+    assert.notEqual(await outcomeOf(issue), "raftsched.UnknownField");
+  }
+});

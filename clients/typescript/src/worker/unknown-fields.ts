@@ -4,19 +4,23 @@ import { PermanentError, Snooze } from "../failures.js";
 
 const SNOOZE_MS = 5_000;
 const CLASS = "raftsched.UnknownField";
+/** The issues of Zod 4 and Zod 3 for an unknown key, or an unknown value of an enum or a literal. */
+const ZOD_CODES = ["unrecognized_keys", "invalid_value", "invalid_enum_value", "invalid_literal"];
+const VALIBOT_CHOICES = ["enum", "picklist", "literal", "variant"];
 
 /** A payload's validation function throws this for a field that it does not know. The job waits for a newer worker. */
 export class UnknownField extends Error {
   override name = CLASS;
 }
 
-/** Whether a decoder has thrown an UnknownField, or the error of a strict object schema of Zod or Valibot. */
+/** Whether a decoder has thrown an UnknownField, or if Zod or Valibot has refused an unknown key or choice. */
 function isUnknownField(thrown: unknown): boolean {
   const { name, issues } = Object(thrown);
   if (!Array.isArray(issues)) return name === CLASS;
-  return issues.some(
-    (issue) => issue?.code === "unrecognized_keys" || (issue?.type === "strict_object" && issue.expected === "never"),
-  );
+  return issues.map(Object).some(({ code, discriminator, type, expected }) => {
+    if (code) return ZOD_CODES.includes(code) || code === "invalid_union_discriminator" || !!discriminator;
+    return VALIBOT_CHOICES.includes(type) || (type === "strict_object" && expected === "never");
+  });
 }
 
 /** Returns the outcome of an attempt whose payload its decoder has refused. */
