@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import threading
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from functools import partial
 from typing import Any
 
@@ -301,3 +301,99 @@ def test_a_concurrent_compensation_ends_the_tries_too(cluster: LocalCluster) -> 
             await asyncio.gather(ctx.astep("cancel hotel", int), ctx.astep("cancel car", int))
 
     assert (finish(cluster, flow, retry=PATIENT).state, len(hotel.calls_s)) == ("SUCCEEDED", 1)
+
+
+@pytest.mark.usefixtures("real_pauses")
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_handler_that_takes_outcomes_one_by_one_leaves_steps_their_tries(
+    cluster: LocalCluster, is_async: bool
+) -> None:
+    flaky, has_begun, tries_before_mail = Service(cluster, OSError(), OSError()), threading.Event(), []
+
+    def pay() -> None:
+        has_begun.set()
+        flaky.call()
+
+    def decline() -> None:
+        has_begun.wait()
+        raise PermanentError
+
+    def mail() -> None:
+        tries_before_mail.append(len(flaky.calls_s))
+
+    def flow(ctx: Context) -> None:
+        with ThreadPoolExecutor(2) as pool:
+            for paid in as_completed([pool.submit(ctx.step, "ada", pay), pool.submit(ctx.step, "bob", decline)]):
+                try:
+                    paid.result()
+                except PermanentError:
+                    ctx.step("mail", mail)
+
+    async def async_flow(ctx: Context) -> None:
+        for paid in asyncio.as_completed([ctx.astep("ada", pay), ctx.astep("bob", asyncio.to_thread, decline)]):
+            try:
+                await paid
+            except PermanentError:
+                await ctx.astep("mail", mail)
+
+    ended = finish(cluster, async_flow if is_async else flow, retry=BRIEF)
+    assert (ended.state, tries_before_mail) == ("SUCCEEDED", [3])
+
+
+@pytest.mark.usefixtures("real_pauses")
+@pytest.mark.parametrize("is_nested", [False, True])
+@pytest.mark.parametrize("can_capture", [True, False])
+def test_the_next_steps_of_a_branch_precede_the_compensation(
+    cluster: LocalCluster, can_capture: bool, is_nested: bool
+) -> None:
+    effects, is_caught = [], asyncio.Event()
+
+    async def call(name: str) -> None:
+        effects.append(name)
+        if name == "reserve":
+            raise PermanentError
+        if name == "authorize":
+            await is_caught.wait()
+        if name == "capture" and not can_capture:
+            raise OSError
+
+    async def flow(ctx: Context) -> None:
+        async def pay() -> None:
+            for name in ("authorize", "capture", "book"):
+                step = ctx.astep(name, call, name)
+                await (asyncio.gather(step) if is_nested else step)
+
+        try:
+            await asyncio.gather(ctx.astep("reserve", call, "reserve"), pay())
+        except PermanentError:
+            is_caught.set()
+            await ctx.astep("refund", call, "refund")
+        await ctx.asleep(1)
+
+    assert finish(cluster, flow, retry=BRIEF).state == "SUCCEEDED"
+    assert effects[2:] == [*(["capture", "book"] if can_capture else ["capture"] * 3), "refund"]
+
+
+def test_a_later_run_waits_for_a_branch_that_was_between_two_steps(cluster: LocalCluster) -> None:
+    effects = []
+
+    async def flow(ctx: Context) -> None:
+        has_authorized = asyncio.Event()
+
+        async def reserve() -> None:
+            await has_authorized.wait()
+            raise PermanentError
+
+        async def pay() -> None:
+            await ctx.astep("authorize", effects.append, "authorize")
+            has_authorized.set()
+            await ctx.astep("capture", effects.append, "capture")
+            await ctx.astep("book", effects.append, "book")
+
+        try:
+            await asyncio.gather(ctx.astep("reserve", reserve), pay())
+        except PermanentError:
+            await ctx.astep("refund", effects.append, "refund")
+        await ctx.asleep(1)
+
+    assert (finish(cluster, flow).state, effects) == ("SUCCEEDED", ["authorize", "capture", "book", "refund"])

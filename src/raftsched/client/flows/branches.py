@@ -28,10 +28,11 @@ class Branches:
     def has_caller(self) -> bool:
         """Whether the caller is in a branch."""
         caller = threading.current_thread() if asyncio._get_running_loop() is None else asyncio.current_task()
-        return caller in self._running and not _is_called_by_worker()
+        return caller in self._running and not is_called_by_worker()
 
 
-def _is_called_by_worker() -> bool:
+def is_called_by_worker() -> bool:
+    """Whether the caller is in the handler's own task or thread."""
     frame = inspect.currentframe()
     while frame is not None and (module := frame.f_globals.get("__name__", "")) not in _LOOPS:
         if module.startswith(_CALLERS):

@@ -102,7 +102,7 @@ class Order:
                     first.is_over = True
                     self._advance()
         if is_concurrent or is_behind:
-            await _let_react(calls)
+            await let_react(calls)
             if not isinstance(calls, BlockingCalls):
                 self._recent += 1
                 self._count_down(_REACTION_ITERATIONS)
@@ -124,7 +124,7 @@ class Order:
                 if (ended := next(ends, None)) is None:
                     return
             await _is_done(calls, ended, None)
-            await _let_react(calls)
+            await let_react(calls)
 
     def _count_down(self, iterations: int) -> None:
         if iterations:
@@ -169,7 +169,8 @@ async def _is_done(calls: Calls, future: futures.Future[None], timeout_s: float 
     return future.done()
 
 
-async def _let_react(calls: Calls) -> None:
+async def let_react(calls: Calls) -> None:
+    """Gives the handler's other tasks or threads the time to come to their next calls."""
     if isinstance(calls, BlockingCalls):
         time.sleep(_REACTION_S)  # noqa: ASYNC251 - this coroutine runs in the handler's thread, without an event loop
     else:

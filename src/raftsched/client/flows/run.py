@@ -29,10 +29,11 @@ from raftsched.client.errors import (
     is_refusal,
 )
 from raftsched.client.flows import transactions
-from raftsched.client.flows.branches import Branches
+from raftsched.client.flows.awaiters import is_left_by_gather
+from raftsched.client.flows.branches import Branches, is_called_by_worker
 from raftsched.client.flows.failures import Failures
 from raftsched.client.flows.journal import CANCEL, SPAWN, STEP, WAIT, Identity, Journal, is_settled
-from raftsched.client.flows.ordering import Order
+from raftsched.client.flows.ordering import Order, let_react
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.failure_reports import FinalFailure, PlainFailure, report_of
 from raftsched.client.outcomes import PermanentError, Snooze, Suspended
@@ -60,6 +61,10 @@ step_key: ContextVar[str] = ContextVar("raftsched_step_key", default="")
 _in_operation: "ContextVar[Operation | None]" = ContextVar("raftsched_in_operation", default=None)
 
 
+def _current_task() -> "asyncio.Task[Any] | None":
+    return None if asyncio._get_running_loop() is None else asyncio.current_task()
+
+
 @dataclass(eq=False, slots=True)
 class Operation:
     """A step, spawn or wait in progress."""
@@ -74,6 +79,8 @@ class Operation:
     has_failed: bool = False
     # For a step: whether it is between two tries, and its sleep may yet suspend the run.
     is_pausing: bool = False
+    # For a step: whether it was in progress when a step that the handler itself had called raised its error.
+    is_left_behind: bool = False
     # For a step: whether it must begin no further try (J19).
     gives_up: bool = False
     # For a step that was called with the handler's context variables: its idempotency key, during a try.
@@ -81,6 +88,7 @@ class Operation:
     # Each is resolved when the operation ends, or clears one of the flags above.
     waiters: list[Future[None]] = field(default_factory=list)
     loop: asyncio.AbstractEventLoop | None = field(default_factory=asyncio._get_running_loop)
+    task: "asyncio.Task[Any] | None" = field(default_factory=_current_task)
 
     @property
     def is_nested(self) -> bool:
@@ -127,6 +135,10 @@ class Run:
         # The steps among those that were in progress when another step's error reached the handler.
         self._siblings: set[Operation] = set()
         self._branches = Branches()
+        # Whether a concurrent step has raised its error since the handler's own latest call.
+        self._has_new_error = False
+        # The asyncio tasks whose steps wait to become operations, each with a future for the end of that wait.
+        self._entering: dict[asyncio.Task[Any], Future[None]] = {}
         # The threads without the handler's context variables that have got a step's key.
         self._helpers: set[threading.Thread] = set()
         # The kind, and the key or name, of each spawn and step that is in progress or has succeeded.
@@ -200,7 +212,7 @@ class Run:
                 self._end_for_unknown_key()
         # After a timeout around `asyncio.gather`, the handler continues before all steps have recorded their errors.
         await self.wait_for(calls, lambda operation: operation.has_failed or operation.is_pausing)
-        if self._siblings and not (in_step.get() or self.is_closed):
+        if (self._siblings or self._has_new_error) and not (in_step.get() or self.is_closed):
             await self._end_siblings(calls)
         self.refuse_if_ended()
         if self.is_closed and not in_step.get():
@@ -230,23 +242,66 @@ class Run:
 
     def mark_siblings(self, failed: Operation) -> None:
         """Notes the steps that are in progress when this step's error reaches the handler."""
+        if not failed.is_concurrent:
+            return
+        is_own = is_called_by_worker()
         with self.lock:
             self._siblings.update(one for one in self._running if one.kind == "step" and one is not failed)
-            if self._siblings:
-                self._branches.note_error()
+            for sibling in self._siblings if is_own else ():
+                sibling.is_left_behind = True
+            self._has_new_error = True
+            self._branches.note_error()
 
     async def _end_siblings(self, calls: Calls) -> None:
-        """The handler's call may be a compensation, which no try of an earlier step must overtake (J19).
+        """A new call may be a compensation, which no try of an earlier step must overtake (J19).
 
-        A branch's call is more often unrelated to those steps, so it leaves them all their tries, and waits for them.
+        The call waits for those steps. They give up only if the handler has left them behind, since one that takes
+        outcomes one by one still wants the others, and a branch's call is more often unrelated to them.
         """
-        if self._branches.has_caller():
-            await self.wait_for(calls, lambda operation: operation in self._siblings and operation.can_end)
+        if self._branches.has_caller() or is_left_by_gather(_current_task()):
+            await self._wait_for_siblings(calls)
             return
         with self.lock:
-            for operation in self._siblings:
-                operation.gives_up = True
-        await self.wait_for(calls, lambda operation: operation.gives_up and operation.can_end)
+            for one in self._siblings:
+                one.gives_up = one.gives_up or one.is_left_behind or is_left_by_gather(one.task)
+        # A task that a `gather` has left behind goes on to its next steps, and the call must follow those too. They
+        # keep their tries, because they may be that task's own compensation.
+        while True:
+            await let_react(calls)
+            with self.lock:
+                self._siblings.update(
+                    one for one in self._running if one.kind == "step" and is_left_by_gather(one.task)
+                )
+                has_siblings = any(one.can_end for one in self._siblings)
+            if has_siblings:
+                await self._wait_for_siblings(calls)
+            elif (entered := self._left_behind_entry()) is not None:
+                await asyncio.wait([asyncio.wrap_future(entered)])
+            else:
+                self._has_new_error = False
+                return
+
+    async def _wait_for_siblings(self, calls: Calls) -> None:
+        await self.wait_for(calls, lambda operation: operation in self._siblings and operation.can_end)
+
+    @contextmanager
+    def entering(self) -> Iterator[None]:
+        """Encloses what a step waits for before it becomes an operation."""
+        if (task := _current_task()) is None:
+            yield
+            return
+        self._entering[task] = Future()
+        try:
+            yield
+        finally:
+            self._entering.pop(task).set_result(None)
+
+    def _left_behind_entry(self) -> Future[None] | None:
+        loop = asyncio._get_running_loop()
+        entering = self._entering.copy().items()
+        return next(
+            (entered for task, entered in entering if task.get_loop() is loop and is_left_by_gather(task)), None
+        )
 
     def refuse_if_ended(self) -> None:
         if self._refusal is not None:

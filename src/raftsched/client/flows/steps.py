@@ -90,10 +90,11 @@ class Steps:
         check_name(name)
         with checking():
             codec = StepCodec(function.func, max_bytes=MAX_STEP_RESULT_BYTES)
-        await self.run.admit(calls)
-        first = self.run.journal.find(Identity(STEP, name, self.repeats[name]))
-        if first is None or not first.concurrent:
-            await self.run.order.catch_up(calls, only_remembered=True)
+        with self.run.entering():
+            await self.run.admit(calls)
+            first = self.run.journal.find(Identity(STEP, name, self.repeats[name]))
+            if first is None or not first.concurrent:
+                await self.run.order.catch_up(calls, only_remembered=True)
         with self.run.operation("step", name) as operation:
             await self.run.wait_for_pauses(calls)
             if operation.is_nested:

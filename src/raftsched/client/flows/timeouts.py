@@ -8,11 +8,11 @@ await it directly or with `wait_for`. One around `gather`, `wait` or a TaskGroup
 import asyncio
 import gc
 from collections.abc import Iterator
-from functools import partial
 from types import BuiltinMethodType, CoroutineType, MethodType
 from typing import Any
 
 from raftsched.client.attempt.dedup import BlockingCalls, Calls
+from raftsched.client.flows.awaiters import notified_by
 from raftsched.client.flows.journal import Identity
 from raftsched.client.flows.run import Run
 from raftsched.client.outcomes import PermanentError
@@ -51,7 +51,7 @@ async def _has_timeout(task: asyncio.Future[Any] | None) -> bool:
                     return True
             elif any(map(_is_ticking, _referents(coroutine))):
                 return True
-        task = _notified_by(task)
+        task = notified_by(task)
     return False
 
 
@@ -71,13 +71,3 @@ def _coroutines(task: asyncio.Future[Any]) -> Iterator["CoroutineType[Any, Any, 
 def _referents(owner: object) -> list[object]:
     """Returns what the object refers to, with each bound method replaced by its object."""
     return [one.__self__ if type(one) in (MethodType, BuiltinMethodType) else one for one in gc.get_referents(owner)]
-
-
-def _notified_by(future: asyncio.Future[Any]) -> asyncio.Future[Any] | None:
-    """Returns the task that the future's callback wakes. Python 3.11's `wait_for` has another future in between."""
-    for one in gc.get_referents(future):
-        if type(one) in (MethodType, BuiltinMethodType) and isinstance(one.__self__, asyncio.Task):
-            return one.__self__
-        if type(one) is partial and one.args and isinstance(one.args[0], asyncio.Future):
-            return one.args[0]
-    return None
