@@ -20,7 +20,7 @@ def is_left_by_gather(task: asyncio.Future[Any] | None) -> bool:
 
 def notified_by(future: asyncio.Future[Any]) -> asyncio.Future[Any] | None:
     """Returns the task that the future's callback wakes. Python 3.11's `wait_for` has another future in between."""
-    for one in gc.get_referents(future):
+    for one in _callbacks(future):
         if type(one) in (MethodType, BuiltinMethodType) and isinstance(one.__self__, asyncio.Task):
             return one.__self__
         if type(one) is partial and one.args and isinstance(one.args[0], asyncio.Future):
@@ -28,11 +28,15 @@ def notified_by(future: asyncio.Future[Any]) -> asyncio.Future[Any] | None:
     return None
 
 
-def _gather_of(future: asyncio.Future[Any]) -> asyncio.Future[Any] | None:
-    """A future refers to its first callback directly, and to the others in a list of pairs."""
+def _callbacks(future: asyncio.Future[Any]) -> list[Any]:
+    """Returns them among other objects. A future refers to its first directly, and to the others in a list of pairs."""
     referents = gc.get_referents(future)
-    later = (pair[0] for one in referents if type(one) is list for pair in one if type(pair) is tuple)
-    for one in (*referents, *later):
+    later = [pair[0] for one in referents if type(one) is list for pair in one if type(pair) is tuple and pair]
+    return referents + later
+
+
+def _gather_of(future: asyncio.Future[Any]) -> asyncio.Future[Any] | None:
+    for one in _callbacks(future):
         if type(one) is FunctionType and one.__module__ == "asyncio.tasks" and one.__qualname__.startswith("gather."):
             variables = gc.get_referents(*one.__closure__ or ())
             return next(
