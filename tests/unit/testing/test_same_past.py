@@ -170,7 +170,16 @@ async def in_task(call: Callable[[], Awaitable[Any]], limit_s: float | None) -> 
     await in_block(lambda: asyncio.ensure_future(call()), limit_s)
 
 
-each_timeout = pytest.mark.parametrize("limited", [in_block, in_wait_for, in_task])
+async def in_gather(call: Callable[[], Awaitable[Any]], limit_s: float | None) -> None:
+    await in_wait_for(lambda: asyncio.gather(call()), limit_s)
+
+
+async def in_task_group(call: Callable[[], Any], limit_s: float | None) -> None:
+    async with asyncio.timeout(limit_s), asyncio.TaskGroup() as group:
+        group.create_task(call())
+
+
+each_timeout = pytest.mark.parametrize("limited", [in_block, in_wait_for, in_task, in_gather, in_task_group])
 
 
 @each_timeout

@@ -2,29 +2,46 @@
 
 import asyncio
 import gc
+from collections.abc import Iterator
 from functools import partial
 from types import BuiltinMethodType, FunctionType, MethodType
 from typing import Any
 
 
-def is_left_by_gather(task: asyncio.Future[Any] | None) -> bool:
-    """Whether the task works for a `gather` that has already raised the error of another task."""
+def chain_of(task: asyncio.Future[Any] | None) -> Iterator[asyncio.Future[Any]]:
+    """Yields the task, what awaits it, and so on. It follows `await`, `wait_for`, `gather` and a TaskGroup."""
     seen = set()
     while task is not None and task not in seen:
         seen.add(task)
-        if (gather := _gather_of(task)) is not None and gather.done():
-            return True
-        task = gather or notified_by(task)
-    return False
+        yield task
+        task = _gather_of(task) or _notified_by(task)
 
 
-def notified_by(future: asyncio.Future[Any]) -> asyncio.Future[Any] | None:
+def is_left_by_gather(task: asyncio.Future[Any] | None) -> bool:
+    """Whether the task works for a `gather` that has already raised the error of another task."""
+    return any((gather := _gather_of(one)) is not None and gather.done() for one in chain_of(task))
+
+
+def _notified_by(future: asyncio.Future[Any]) -> asyncio.Future[Any] | None:
     """Returns the task that the future's callback wakes. Python 3.11's `wait_for` has another future in between."""
+    parent = None
     for one in _callbacks(future):
-        if type(one) in (MethodType, BuiltinMethodType) and isinstance(one.__self__, asyncio.Task):
-            return one.__self__
+        owner = one.__self__ if type(one) in (MethodType, BuiltinMethodType) else None
+        if isinstance(owner, asyncio.Task):
+            return owner
         if type(one) is partial and one.args and isinstance(one.args[0], asyncio.Future):
             return one.args[0]
+        if isinstance(owner, asyncio.TaskGroup):
+            parent = getattr(owner, "_parent_task", None)
+    return parent
+
+
+def _gather_of(future: asyncio.Future[Any]) -> asyncio.Future[Any] | None:
+    for one in _callbacks(future):
+        if type(one) is FunctionType and one.__module__ == "asyncio.tasks" and one.__qualname__.startswith("gather."):
+            for variable in gc.get_referents(*one.__closure__ or ()):
+                if isinstance(variable, asyncio.Future) and not isinstance(variable, asyncio.Task):
+                    return variable
     return None
 
 
@@ -33,18 +50,3 @@ def _callbacks(future: asyncio.Future[Any]) -> list[Any]:
     referents = gc.get_referents(future)
     later = [pair[0] for one in referents if type(one) is list for pair in one if type(pair) is tuple and pair]
     return referents + later
-
-
-def _gather_of(future: asyncio.Future[Any]) -> asyncio.Future[Any] | None:
-    for one in _callbacks(future):
-        if type(one) is FunctionType and one.__module__ == "asyncio.tasks" and one.__qualname__.startswith("gather."):
-            variables = gc.get_referents(*one.__closure__ or ())
-            return next(
-                (
-                    gather
-                    for gather in variables
-                    if isinstance(gather, asyncio.Future) and not isinstance(gather, asyncio.Task)
-                ),
-                None,
-            )
-    return None

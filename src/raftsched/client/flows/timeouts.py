@@ -1,18 +1,18 @@
 """Finds a handler's `asyncio.timeout` or `asyncio.wait_for` around the current call. A suspension would drop its timer.
 
 asyncio does not list a task's timeouts. But the object of an `async with` block is among the references of the
-suspended coroutine, which the garbage collector reports. A timeout is found in the caller's task, and in tasks that
-await it directly or with `wait_for`. One around `gather`, `wait` or a TaskGroup is not.
+suspended coroutine, which the garbage collector reports. A timeout is found in the caller's task, and in the tasks
+that await it (awaiters.py). One around `asyncio.wait` or `as_completed` is not.
 """
 
 import asyncio
 import gc
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from types import BuiltinMethodType, CoroutineType, MethodType
 from typing import Any
 
 from raftsched.client.attempt.dedup import BlockingCalls, Calls
-from raftsched.client.flows.awaiters import notified_by
+from raftsched.client.flows.awaiters import chain_of
 from raftsched.client.flows.journal import Identity
 from raftsched.client.flows.run import Run
 from raftsched.client.outcomes import PermanentError
@@ -34,15 +34,20 @@ async def refuse_suspension(run: Run, calls: Calls, wait: Identity) -> None:
 async def is_in_timeout(calls: Calls) -> bool:
     if isinstance(calls, BlockingCalls) or (task := asyncio.current_task()) is None:
         return False
+    return await is_any_in_timeout(calls, [task])
+
+
+async def is_any_in_timeout(calls: Calls, tasks: Iterable[asyncio.Task[Any] | None]) -> bool:
+    async def look() -> bool:
+        return any(map(_has_timeout, tasks))
+
     # A running coroutine does not report its references, so another task looks.
-    return await asyncio.create_task(_has_timeout(task))
+    return await (look() if isinstance(calls, BlockingCalls) else asyncio.create_task(look()))
 
 
-async def _has_timeout(task: asyncio.Future[Any] | None) -> bool:
-    seen = set()
-    while task is not None and task not in seen:
-        seen.add(task)
-        for coroutine in reversed([*_coroutines(task)]):
+def _has_timeout(task: asyncio.Future[Any] | None) -> bool:
+    for awaiter in chain_of(task):
+        for coroutine in reversed([*_coroutines(awaiter)]):
             frame = coroutine.cr_frame
             if frame is not None and frame.f_globals.get("__name__", "").startswith(_CALLERS):
                 return False
@@ -51,7 +56,6 @@ async def _has_timeout(task: asyncio.Future[Any] | None) -> bool:
                     return True
             elif any(map(_is_ticking, _referents(coroutine))):
                 return True
-        task = notified_by(task)
     return False
 
 
