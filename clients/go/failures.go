@@ -28,6 +28,7 @@ const (
 	maxBases      = 15
 	longestDelay  = 30 * 24 * time.Hour
 	shutdownClass = "raftsched.Shutdown"
+	pausedClass   = "raftsched.Paused"
 )
 
 // errReleased hands a lease back to the cluster at a shutdown. It counts neither as a failure nor as a lost lease.

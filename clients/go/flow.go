@@ -70,6 +70,10 @@ type flow struct {
 	// position overtaken gets no further try (J19).
 	hasNewError       bool
 	beside, overtaken int
+	// held counts the calls that wait to begin. idle calls leavePauses, and is nil before the first pause in place.
+	held       int
+	idle       *time.Timer
+	hasClaimed bool
 	// displaced is the duration of the entry that the latest sleep has taken, if an inserted sleep may have done so (J13).
 	displaced time.Duration
 	// changed is signalled when a step returns, when working decreases, and when pausing is cleared.
@@ -102,6 +106,9 @@ type call struct {
 	hasFailed, isBeside bool
 	// givesUp means that a later run has come to the step too late: a further try could overtake a compensation (J19).
 	givesUp bool
+	// pauseEnd is the end of the step's pause in place, if a later run could continue that. Closing wake ends the pause.
+	pauseEnd time.Time
+	wake     chan struct{}
 	// turn is the place of a concurrent step's outcome in the order, or nil.
 	turn *turn
 }
@@ -218,6 +225,9 @@ func (e *Execution) inFlow(id callID, body func(*call) error) error {
 	defer f.locked(func() {
 		c.endPause()
 		f.active[id.entryType]--
+		if f.idle != nil {
+			f.idle.Reset(idleTime)
+		}
 		if id.entryType == stepEntry {
 			c.leaveStep()
 		}
@@ -249,6 +259,8 @@ func (f *flow) begin(id callID) (*call, error) {
 	if !isInner && f.mustWait(id) {
 		stop := context.AfterFunc(f.e.ctx, func() { f.locked(f.changed.Broadcast) })
 		defer stop()
+		f.held++
+		defer func() { f.held-- }()
 		for f.mustWait(id) {
 			if cause := context.Cause(f.e.ctx); cause != nil {
 				return nil, f.endLocked(cause)

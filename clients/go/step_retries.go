@@ -4,10 +4,15 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"time"
 
 	pb "raftsched/raftschedv1"
 )
+
+// A run frees its slot for a pause of longPause, once the handler has had idleTime to make another call (J20).
+const longPause, idleTime = 30 * time.Second, time.Second
 
 // These errors lead from one try of a step to its loop of tries. No handler gets them.
 var (
@@ -62,7 +67,7 @@ func (c *call) step(ctx context.Context, policy *stepPolicy, work func() (any, e
 		} else if isSettled(c.entry) {
 			return c.recall()
 		} else if stored, err := c.attempt(ctx, t, work); err == errUnrecorded {
-			if err := c.pauseInPlace(ctx, t); err != nil {
+			if err := c.pauseInPlace(ctx, t, false); err != nil {
 				return nil, err
 			}
 			continue
@@ -178,7 +183,7 @@ func (c *call) awaitNextTry(ctx context.Context, t *tries) error {
 			return c.end(err)
 		}
 	default:
-		if err := c.pauseInPlace(ctx, t); err != nil {
+		if err := c.pauseInPlace(ctx, t, c.e.isDetailed); err != nil {
 			return err
 		}
 	}
@@ -201,7 +206,7 @@ func (c *call) awaitNextTry(ctx context.Context, t *tries) error {
 }
 
 // pauseInPlace blocks for the pause after a try. It returns nil if the step may be claimed again.
-func (c *call) pauseInPlace(ctx context.Context, t *tries) error {
+func (c *call) pauseInPlace(ctx context.Context, t *tries, isRecorded bool) error {
 	e, pause := c.e, t.pause
 	// A job's default policy would hold a test up for most of an hour.
 	if c.givesUp || e.client.harness != nil && t.policy == nil {
@@ -211,14 +216,25 @@ func (c *call) pauseInPlace(ctx context.Context, t *tries) error {
 	if e.mayStartAgain() {
 		draining = e.draining
 	}
+	wake := make(chan struct{})
+	if _, isBounded := e.ownDeadline(ctx); isRecorded && !isBounded && e.client.harness == nil {
+		c.locked(func() {
+			if c.pauseEnd, c.wake = time.Now().Add(pause), wake; c.idle == nil {
+				c.idle = time.AfterFunc(idleTime, c.leavePauses)
+			}
+			c.idle.Reset(idleTime)
+		})
+	}
 	select {
 	case <-time.After(pause):
+	case <-wake:
 	case <-ctx.Done():
 	case <-e.ctx.Done():
 	case <-c.over:
 	case <-c.returned:
 	case <-draining:
 	}
+	c.locked(func() { c.pauseEnd = time.Time{} })
 	switch cause := cmp.Or(e.endedBy(), e.stoppedBy()); {
 	case c.hasReturned():
 		return errAbandoned
@@ -229,4 +245,27 @@ func (c *call) pauseInPlace(ctx context.Context, t *tries) error {
 		return c.end(errReleased)
 	}
 	return nil
+}
+
+// leavePauses applies J20: if all steps are in long pauses, it ends the run with a snooze until the first pause ends. A
+// run that was woken early ends that pause instead.
+func (f *flow) leavePauses() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	// A call that waits may be a compensation, which a later run could begin before these steps (J19).
+	if len(f.steps) == 0 || f.held+f.active[spawnEntry] > 0 || !f.e.mayStartAgain() || f.hasReturned() {
+		return
+	}
+	first := slices.MinFunc(slices.Collect(maps.Keys(f.steps)), func(a, b *call) int { return a.pauseEnd.Compare(b.pauseEnd) })
+	switch left := time.Until(first.pauseEnd); {
+	case left < longPause:
+	case f.hasClaimed:
+		name := first.id.name
+		f.endLocked(annotate(snooze(ErrSuspended, left), func(failure *pb.Failure) {
+			failure.Error, failure.ErrorClass, failure.ErrorBases = name, pausedClass, []string{waitingClass}
+		}))
+	default:
+		first.pauseEnd = time.Time{}
+		close(first.wake)
+	}
 }

@@ -22,8 +22,9 @@ const jsonNull = "null"
 //
 // Between two tries the execution sleeps, so the call returns [ErrSuspended] as [Execution.Sleep] does. It blocks during
 // the pause instead beside concurrent steps, with [AtMostOnce], after the handler has created a job outside a step, and
-// if the handler has given ctx a deadline. No try begins after ctx has ended or the handler has returned. To limit the
-// time of each try, derive a context inside work.
+// if the handler has given ctx a deadline. Concurrent steps do return [ErrSuspended] once all of them have pauses of 30 s
+// or more ahead. No try begins after ctx has ended or the handler has returned. To limit the time of each try, derive a
+// context inside work.
 //
 // An error with [RetryAfter] uses a try and sets the next pause. A [Snooze] sets the pause and uses no try.
 //
@@ -90,7 +91,7 @@ func (c *call) attempt(ctx context.Context, t *tries, work func() (any, error)) 
 	if err := cmp.Or(e.stoppedBy(), permanentIfRefused(err)); err != nil {
 		return nil, c.end(err)
 	}
-	c.locked(func() { c.journal.confirm(c.id) })
+	c.locked(func() { c.journal.confirm(c.id); c.hasClaimed = true })
 	switch {
 	case claim.Completed:
 		return claim.Result, nil

@@ -2,6 +2,7 @@
 
 import asyncio
 from datetime import timedelta
+from functools import partial
 
 import pytest
 
@@ -174,7 +175,8 @@ async def test_a_concurrent_step_pauses_in_place_and_records_each_try(world: Wor
         assert ((await flow.dead_letter()).attempt, flow.asked.count("card")) == (1, 3)
         assert await outcomes_of(flow) == [*["card FAILED"] * 3, "other DONE"]
 
-        pausing = await beside_another(HOUR_MS, "declined")
+        # A longer pause would free the slot (J20).
+        pausing = await beside_another(29_000, "declined")
         counted = await beside_another(10, "declined", "drain declined", "declined")
         await eventually(lambda: counted.asked.count("card") == 2, "the second try")
         await drain(worker)
@@ -188,6 +190,40 @@ async def test_a_concurrent_step_pauses_in_place_and_records_each_try(world: Wor
         assert ("declined" in (await counted.dead_letter()).error, counted.asked.count("card")) == (True, 3)
         await drain(worker)
     assert await outcomes_of(pausing) == ["card FAILED", "other DONE"]
+
+
+@rule("J20")
+async def test_a_run_whose_steps_all_pause_frees_its_slot(world: World, interpreter: list[str]) -> None:
+    async def is_paused_after(tries: int) -> bool:
+        return flow.asked.count("card") == tries and (await flow.execution()).state == "FAILED"
+
+    ends = [block("try", step("pay")), step("mail"), retried("card", 3, HOUR_MS)]
+    async with world.worker(interpreter):
+        flow = await world.start(block("collect", *ends), card=[asyncio.Future(), "declined"], **held("pay", "mail"))
+        await flow.has_asked("pay", "mail", "card")
+        # The success clears the failure of `card` from the execution, and no claim follows the failure of `pay`.
+        for name, answer in (("card", "declined"), ("mail", "mail"), ("pay", "declined")):
+            await flow.end_try(name, answer)
+        for tries in (1, 2):
+            await eventually(partial(is_paused_after, tries), f"the snooze after try {tries}", every_s=0.1)
+            (group,) = (await world.client.failures(queue=world.queue, state="FAILED", linearizable=True)).groups
+            assert (group.count, group.error_class.endswith(".Declined")) == (1, True)
+            assert f'"card" has failed try {tries}' in (await world.client.explain(flow.job_id)).summary
+            await world.client.retry(flow.job_id)
+        assert await flow.notes() == ["mail", "declined", "card"]
+        assert sorted(flow.asked) == ["card", "card", "card", "mail", "pay"]
+
+
+@rule("J5")
+async def test_a_drain_repeats_no_concurrent_step_that_has_failed(world: World, interpreter: list[str]) -> None:
+    both = block("parallel", block("try", step("pay")), step("mail"))
+    async with world.worker(interpreter) as worker:
+        flow = await world.start(both, step("ship"), mail=["drain mail"], **held("pay"))
+        await flow.has_asked("pay", "mail")
+        await flow.end_try("pay", "declined")
+        await drain(worker)
+    async with world.worker(interpreter):
+        assert (await flow.notes(), flow.asked.count("pay")) == (["declined", "mail", "ship"], 1)
 
 
 @rule("J14")

@@ -293,7 +293,8 @@ export class Execution {
    *
    * The step is retried by its job's policy, or by its own `retry`, or `maxAttempts` and `backoffMs`. The handler gets
    * only the last try's error, or a permanent or non-retryable one, and the job's attempts add no tries. Between tries,
-   * the step throws Suspended like `sleep`. Beside other steps, or with `atMostOnce`, it keeps its slot instead.
+   * the step throws Suspended like `sleep`. It keeps its slot instead with `atMostOnce`, and beside other steps until
+   * all of them have long pauses ahead.
    *
    * @example await execution.step("charge", charge, { maxAttempts: 10, backoffMs: 5_000 });
    */

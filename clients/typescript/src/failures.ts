@@ -75,6 +75,18 @@ export class Suspended extends Snooze {
   }
 }
 
+/** Ends a run whose steps are all between two tries. Its message is the name of the step whose pause ends first. */
+export class Paused extends Suspended {
+  override name = "raftsched.Paused";
+
+  constructor(
+    override readonly delayMs: number,
+    override readonly message: string,
+  ) {
+    super();
+  }
+}
+
 /** A wait has reached its `timeoutMs`. */
 export class WaitTimeout extends PermanentError {
   override name = "raftsched.WaitTimeout";

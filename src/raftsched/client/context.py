@@ -407,7 +407,8 @@ class Context:
         A failed step is retried by the job's policy, and the handler gets only a permanent error or the last try's.
         RetryAfter from the function sets the next pause, and so does Snooze, which uses no try. Between two tries the
         execution sleeps, so **the code before the step runs again**; see `sleep`. A step that is concurrent, or whose
-        job starts at most once, keeps its slot during the pauses instead.
+        job starts at most once, keeps its slot during the pauses instead. Concurrent steps free it once all of them
+        have 30 s or more of their pauses left.
 
         If the handler catches the step's error and goes on to another step, spawn or wait, later runs get that error
         without the call. It keeps its class, its cause, and those arguments and attributes that fit into JSON.

@@ -38,6 +38,10 @@ class Snooze(Exception):
         return _reduced(self)
 
 
+class Paused(Snooze):
+    """Internal to the SDK: ends a run whose steps are all between two tries. Its text is the next step's name."""
+
+
 class Suspended(BaseException):
     """`Context.wait` raises this to leave the handler until the wait is over.
 

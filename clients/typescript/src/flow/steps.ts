@@ -1,9 +1,9 @@
-/** Runs the steps of one run, or answers them from the journal, by rules J3 to J6, J14, J16 and J19. */
+/** Runs the steps of one run, or answers them from the journal, by rules J3 to J6, J14, J16, J19 and J20. */
 
 import { isUint8Array } from "node:util/types";
 import { timestampMs } from "@bufbuild/protobuf/wkt";
 import { status } from "@grpc/grpc-js";
-import { failureOf, isError, KeyBusy, PermanentError, Shutdown, Snooze, unwrapShutdown } from "../failures.js";
+import { failureOf, isError, KeyBusy, Paused, PermanentError, Shutdown, Snooze, unwrapShutdown } from "../failures.js";
 import { type JournalEntry, JournalEntryType, JournalOutcome } from "../gen/raftsched/v1/child_pb.js";
 import { ResultEncoding } from "../gen/raftsched/v1/execution_pb.js";
 import type { RetryOptions } from "../job-options.js";
@@ -16,6 +16,10 @@ import { type Cluster, checkName, lateCall, outcomeOfRefusal, permanentIf, type 
 import { sleep } from "./sleeps.js";
 import { type ErrorClass, rebuildError, type StoredError, storeError, verdictOf, withVerdict } from "./step-errors.js";
 import { isRetried, jobPolicyOf, policyOf, type StepPolicy, Tries } from "./step-retries.js";
+
+/** A run frees its slot for a pause of this length, once the handler has had `IDLE_MS` to make another call (J20). */
+const LONG_PAUSE_MS = 30_000;
+const IDLE_MS = 1_000;
 
 /**
  * `retry`, or `maxAttempts` and `backoffMs`, give the step its own retry policy, and mean what they mean for a job.
@@ -72,6 +76,12 @@ export class Steps {
   readonly #active = new Map<Step, Promise<unknown>>();
   /** Those of them that were in progress when another step's error reached the handler. */
   readonly #siblings = new Set<Step>();
+  /** The calls that wait for those. */
+  readonly #held = new Pending();
+  /** The steps whose pauses in place a later run could continue, each with the end of its pause. */
+  readonly #pauses = new Map<Step, number>();
+  #idle?: NodeJS.Timeout;
+  #hasClaimed = false;
 
   constructor(private readonly run: Run) {}
 
@@ -89,7 +99,8 @@ export class Steps {
         step.wake?.abort();
       }
     }
-    return Promise.allSettled([...this.#siblings].map((step) => this.#active.get(step))).then(() => this.run.admit());
+    const ending = Promise.allSettled([...this.#siblings].map((step) => this.#active.get(step)));
+    return this.#held.add(ending).then(() => this.run.admit());
   }
 
   async call<T>(name: string, work: () => unknown, options: StepOptions<T>): Promise<T> {
@@ -149,6 +160,7 @@ export class Steps {
     } finally {
       this.#active.delete(step);
       this.#siblings.delete(step);
+      this.#lookLater();
     }
   }
 
@@ -199,14 +211,37 @@ export class Steps {
     return sleep(this.run, pauseOf(step), step.repeat, pauseMs).catch((error) => Promise.reject(this.run.end(error)));
   }
 
-  async #pauseInPlace(step: Step, pauseMs: number): Promise<void> {
+  async #pauseInPlace(step: Step, pauseMs: number, isRecorded = false): Promise<void> {
     const { run } = this;
     const { signal } = run.settings.execution;
     step.wake = new AbortController();
+    if (isRecorded) this.#pauses.set(step, performance.now() + pauseMs);
+    this.#lookLater();
     if (!step.givesUp) await run.pause(pauseMs, step.wake.signal);
+    this.#pauses.delete(step);
     if (run.ended || signal.aborted) throw run.end(signal.reason);
     // The handler has ended without this step, which stays open for a later run.
     if (run.closed && !step.givesUp) throw lateCall();
+  }
+
+  #lookLater(): void {
+    clearTimeout(this.#idle);
+    if (this.#pauses.size) this.#idle = setTimeout(() => this.#leavePauses(), IDLE_MS).unref();
+  }
+
+  /** If all steps are in long pauses, snoozes until the first ends. A run that was woken early ends that pause. */
+  #leavePauses(): void {
+    const { run } = this;
+    const pauses = [...this.#pauses];
+    if (run.overlaps.active.spawn) this.#lookLater();
+    if (run.overlaps.active.spawn || run.mustNotRestart || !pauses.length || pauses.length < this.#active.size) return;
+    // A call that waits may be a compensation, which a later run could begin before these steps (rule J19).
+    if (this.#held.size) return;
+    const [first, endMs] = pauses.reduce((one, other) => (other[1] < one[1] ? other : one));
+    const leftMs = endMs - performance.now();
+    if (leftMs < LONG_PAUSE_MS) return;
+    if (this.#hasClaimed) run.end(new Paused(leftMs, first.name));
+    else first.wake?.abort();
   }
 
   async #recall(step: Step, entry: JournalEntry): Promise<Uint8Array> {
@@ -234,7 +269,7 @@ export class Steps {
   async #begin(step: Step, entry?: JournalEntry): Promise<Uint8Array | "retried"> {
     const { run } = this;
     const { signal } = run.settings.execution;
-    if (step.pauseMs !== undefined) await this.#pauseInPlace(step, step.pauseMs);
+    if (step.pauseMs !== undefined) await this.#pauseInPlace(step, step.pauseMs, run.settings.hasDetailedJournals);
     step.pauseMs = undefined;
     if (signal.aborted) throw run.end(signal.reason);
     // The handler has ended while the sleep before this try was being checked.
@@ -332,6 +367,7 @@ export class Steps {
       const claim = await cluster.claim(request, execution.signal);
       if (!claim.claimed && !claim.completed) throw new KeyBusy(call.key);
       this.run.journal.onRecorded(entry);
+      this.#hasClaimed = true;
       return claim;
     } catch (error) {
       throw this.run.end(outcomeOfRefusal(error));

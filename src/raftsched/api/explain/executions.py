@@ -145,8 +145,8 @@ def _awaiting_retry(
         return _handed_over(ctx, record, subject, "BACKOFF", until_ms=row.changed_ms)
     return make_explanation(
         "BACKOFF",
-        f"{subject} is due again; {_failed_try(ctx, record)}"
-        if record.waiting
+        f"{subject} is between two tries; {_failed_try(ctx, record)}"
+        if row.flags & rows.FAILING_STEP and row.attempt > row.failures
         else f"{subject} failed attempt {row.failures} of {settings.max_attempts}: {error_line(row.error)}",
         f"the next attempt is due {when}" + (retry and "; if the cause is fixed, retry it now"),
         retry or f"execution get {record.id}",

@@ -36,7 +36,7 @@ from raftsched.client.flows.journal import CANCEL, SPAWN, STEP, WAIT, Identity, 
 from raftsched.client.flows.ordering import Order, let_react
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.failure_reports import FinalFailure, PlainFailure, report_of
-from raftsched.client.outcomes import PermanentError, Snooze, Suspended
+from raftsched.client.outcomes import Paused, PermanentError, Snooze, Suspended
 from raftsched.client.tasks.unknown_fields import UnknownField, UnknownPart
 from raftsched.client.transport.busy_loop import again_if_blocked
 from raftsched.v1 import child_pb2, dedup_pb2
@@ -50,6 +50,9 @@ logger = logging.getLogger(__name__)
 _FULL_DISKS_SNOOZE_S = 30
 _RECENT_PATCH_S = 3_600
 _NEWER_CODE_SNOOZE_S = 5
+# A run frees its slot for a pause of this length, once the handler has had `_IDLE_S` to make another call (J20).
+_LONG_PAUSE_S = 30
+_IDLE_S = 1
 # The cluster's limits; see child.proto.
 _PAGE_ENTRIES = 1_000
 _MAX_UNHANDLED = 1_000
@@ -70,6 +73,7 @@ class Operation:
     """A step, spawn or wait in progress."""
 
     kind: str
+    name: str | None
     # The step whose function, or the spawn whose iterable, has called it.
     outer: "Operation | None" = field(default_factory=_in_operation.get)
     # Whether another operation has been in progress at the same time.
@@ -79,6 +83,8 @@ class Operation:
     has_failed: bool = False
     # For a step: whether it is between two tries, and its sleep may yet suspend the run.
     is_pausing: bool = False
+    # For a step whose pause in place a later run could continue: the end of that pause, by the monotonic clock.
+    pause_end_s: float | None = None
     # For a step: whether it was in progress when a step that the handler itself had called raised its error.
     is_left_behind: bool = False
     # For a step: whether it must begin no further try (J19).
@@ -128,6 +134,7 @@ class Run:
         # Whether the handler has ended. Tasks or threads that it has started may still be running.
         self.is_closed = False
         self._has_concluded = False
+        self.has_claimed = False
         # Guards the fields below.
         self.lock = threading.Lock()
         self.journal = Journal()
@@ -137,6 +144,10 @@ class Run:
         self._branches = Branches()
         # Whether a concurrent step has raised its error since the handler's own latest call.
         self._has_new_error = False
+        # The number of calls that wait for the siblings.
+        self._held = 0
+        # When the steps that pause in place next look whether the run is idle, by the monotonic clock.
+        self._next_look_s = 0.0
         # The asyncio tasks whose steps wait to become operations, each with a future for the end of that wait.
         self._entering: dict[asyncio.Task[Any], Future[None]] = {}
         # The threads without the handler's context variables that have got a step's key.
@@ -282,7 +293,13 @@ class Run:
                 return
 
     async def _wait_for_siblings(self, calls: Calls) -> None:
-        await self.wait_for(calls, lambda operation: operation in self._siblings and operation.can_end)
+        with self.lock:
+            self._held += 1
+        try:
+            await self.wait_for(calls, lambda operation: operation in self._siblings and operation.can_end)
+        finally:
+            with self.lock:
+                self._held -= 1
 
     @contextmanager
     def entering(self) -> Iterator[None]:
@@ -324,6 +341,37 @@ class Run:
             operation.has_begun = operation.has_failed = operation.is_pausing = False
         self._wake_waiters(operation)
 
+    def set_pause(self, operation: Operation, end_s: float | None) -> None:
+        """Notes that a step pauses in place until then, or with None that it no longer does."""
+        with self.lock:
+            operation.pause_end_s, self._next_look_s = end_s, time.monotonic() + _IDLE_S
+
+    def idle_steps(self) -> list[Operation]:
+        """Returns the steps in progress if all are in long pauses, and rule J20 applies. It looks once in `_IDLE_S`."""
+        with self.lock:
+            if (now_s := time.monotonic()) < self._next_look_s:
+                return []
+            self._next_look_s = now_s + _IDLE_S
+            return [*self._running] if self._is_idle() else []
+
+    def _is_idle(self) -> bool:
+        """A call that is held may be a compensation, which a later run could begin before these steps (J19)."""
+        long_s = time.monotonic() + _LONG_PAUSE_S
+        return not (self._held or self.loose_send or self.is_closed) and all(
+            (one.pause_end_s or 0) >= long_s for one in self._running
+        )
+
+    def leave_pauses(self) -> None:
+        """Snoozes until the first pause ends, if the run is still idle. A run that was woken early ends that pause."""
+        with self.lock:
+            if not self._is_idle():
+                return
+            first, now_s = min(self._running, key=lambda one: one.pause_end_s or 0), time.monotonic()
+            if self.has_claimed:
+                paused = Paused((first.pause_end_s or 0) - now_s, first.name or "")
+                self.end(paused, Suspended(f"the next try of the step {first.name!r}"))
+            first.pause_end_s = now_s
+
     async def snooze_from_step(self, calls: Calls, operation: Operation, delay_s: float, reason: str) -> NoReturn:
         """Abandons a step, lets the other steps in progress finish, and then snoozes."""
         self.idle(operation)
@@ -333,7 +381,7 @@ class Run:
     @contextmanager
     def operation(self, kind: str, name: str | None = None) -> Iterator[Operation]:
         """Keeps a wait apart from other operations, and reserves the key or name. One that raises may be repeated."""
-        operation = Operation(kind)
+        operation = Operation(kind, name)
         with self.lock:
             if kind != "step":
                 refuse_in_step(kind)
@@ -362,6 +410,7 @@ class Run:
             with self.lock:
                 self._running.remove(operation)
                 self._siblings.discard(operation)
+                self._next_look_s = time.monotonic() + _IDLE_S
             self._wake_waiters(operation)
             _in_operation.reset(outside)
 

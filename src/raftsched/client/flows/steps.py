@@ -1,7 +1,7 @@
-"""Runs a handler's remembered steps (rules J3 to J6, J14, J16, J19).
+"""Runs a handler's remembered steps (rules J3 to J6, J14, J16, J19, J20).
 
 Each try of a step claims a dedup key, and completes it with its outcome. A sleep lies between two tries. A step that
-must not suspend the run *pauses in place* instead, and keeps its slot.
+must not suspend the run *pauses in place* instead, and keeps its slot unless the whole run is idle.
 """
 
 import asyncio
@@ -225,7 +225,7 @@ class _Step:
         self._refuse_after_stop()
         if self._steps.block.draining and not (self._steps.must_stay or self._is_giving_up):
             await self._hand_over()
-        self._operation.has_begun = True
+        self._operation.has_begun = run.has_claimed = True
         fields = self._fields(uses_own_key=self._steps.block.batch.has_detailed_journals)
         with checking():
             request = build(dedup_pb2.ClaimRequest, **fields, **run.lease, keep_while_unfinished=True)
@@ -375,7 +375,7 @@ class _Step:
         if is_in_place:
             run.idle(operation)
             try:
-                await self._pause_in_place(length)
+                await self._pause_in_place(length, is_recorded=self._steps.block.batch.has_detailed_journals)
             except asyncio.CancelledError as cancellation:
                 if self._is_over or run.is_closed:
                     raise
@@ -389,20 +389,28 @@ class _Step:
         run.idle(operation)
         self._abandon_after_handler()
 
-    async def _pause_in_place(self, length: timedelta) -> None:
-        """Waits without giving up the slot. A stop, a drain, the handler's end or rule J19 ends the wait."""
+    async def _pause_in_place(self, length: timedelta, *, is_recorded: bool = False) -> None:
+        """Waits in the slot. A stop, a drain, the handler's end, or rule J19 or J20 ends the wait."""
+        run, operation = self._run, self._operation
         draining = Draining() if self._steps.must_stay else self._steps.block.draining
         left_s = length.total_seconds()
         if sleeps.is_clock_simulated():
             self._began_s, left_s = self._began_s - left_s, 0
         end_s = time.monotonic() + left_s
-        while not (self._is_giving_up or self._is_over or self._run.is_closed):
-            slice_s = max(0, min(end_s - time.monotonic(), _STOP_CHECK_S))
-            if draining.wait(slice_s) if isinstance(self._calls, BlockingCalls) else await draining.await_(slice_s):
-                await self._hand_over()
-            if slice_s < _STOP_CHECK_S:
-                break
-        self._run.refuse_if_ended()
+        run.set_pause(operation, end_s if is_recorded and not self._steps.must_stay else None)
+        try:
+            while not (self._is_giving_up or self._is_over or run.is_closed):
+                slice_s = max(0, min((operation.pause_end_s or end_s) - time.monotonic(), _STOP_CHECK_S))
+                if draining.wait(slice_s) if isinstance(self._calls, BlockingCalls) else await draining.await_(slice_s):
+                    await self._hand_over()
+                if slice_s < _STOP_CHECK_S:
+                    break
+                tasks = [one.task for one in run.idle_steps()]
+                if tasks and not await timeouts.is_any_in_timeout(self._calls, tasks):
+                    run.leave_pauses()
+        finally:
+            run.set_pause(operation, None)
+        run.refuse_if_ended()
         self._abandon_after_handler()
 
     def _abandon_after_handler(self) -> None:

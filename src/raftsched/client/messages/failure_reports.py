@@ -13,7 +13,7 @@ from types import CodeType, TracebackType
 from typing import NamedTuple
 
 from raftsched.client.errors import RaftschedError
-from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze, Suspended, checked_delay
+from raftsched.client.outcomes import Paused, PermanentError, RetryAfter, Snooze, Suspended, checked_delay
 from raftsched.common import masking
 
 MAX_ERROR_BYTES = 4096
@@ -23,6 +23,7 @@ MAX_CLASS_LENGTH = 200
 RUN_TIMEOUT_CLASS = "raftsched.RunTimeout"
 LAST_ATTEMPT_CLASS = "raftsched.LastAttempt"
 WAITING_CLASS = "raftsched.Waiting"
+PAUSED_CLASS = "raftsched.Paused"
 _MAX_FRAMES = 10
 # When a traceback is shortened, this many innermost frames are preferred, and this many innermost frames of the
 # application's own code; see `_by_relevance`.
@@ -138,7 +139,8 @@ def _report_of(error: BaseException) -> Report:
         # A handler process does not know the secrets that the worker has registered.
         return error.report._replace(error=truncate(error.report.error))
     if isinstance(error, Snooze):
-        return Report(truncate(str(error)), retry_after_ms=_ms(error.delay), snooze=True)
+        classes = (PAUSED_CLASS, WAITING_CLASS) if isinstance(error, Paused) else ()
+        return Report(truncate(str(error)), classes=classes, retry_after_ms=_ms(error.delay), snooze=True)
     if isinstance(error, Suspended):
         return Report(truncate(str(error)), classes=(WAITING_CLASS,), retry_after_ms=1, snooze=True)
     text = describe(error)

@@ -12,7 +12,7 @@ from functools import partial
 
 from raftsched.client.context import Context, log_fields
 from raftsched.client.context import current_execution as current_execution
-from raftsched.client.messages.failure_reports import PlainFailure, Report, user_traceback
+from raftsched.client.messages.failure_reports import PAUSED_CLASS, PlainFailure, Report, user_traceback
 from raftsched.common import masking
 from raftsched.common.escapes import escape_log_text, escaped_traceback
 
@@ -150,7 +150,9 @@ def _summarize(log: Callable[..., None], events: str, kind: str, count: int, las
 
 def _log_failure(log: Callable[..., None], context: Context, error: BaseException, report: Report) -> None:
     fields = log_fields(*context.location)
-    if report.snooze:
+    if PAUSED_CLASS in report.classes:
+        logger.info("handler is suspended until the next try of the step %r", report.error, extra=fields)
+    elif report.snooze:
         logger.info("handler snoozed its execution: %s", report.error, extra=fields)
     elif isinstance(error, PlainFailure) or not _is_printable(error):
         log("handler failed: %s", report.error, extra=fields)

@@ -38,12 +38,8 @@ def on_failure(context: ApplyContext, run: Run, step: JournalEntry) -> None:
     """Counts a failed try that another one follows."""
     if not _counts(context, run):
         return
-    error = f"{step.error.error_class}: {step.error.message}".removesuffix(": ").removeprefix(": ")
-    error = error.encode()[: limits.ERROR_MAX_BYTES].decode(errors="ignore")
-    run.put_execution(row := rows.changed_execution(run.execution_row, add_flags=rows.FAILING_STEP, error=error))
-    run.journal.failing_step, run.journal.failed_tries = step.name, step.repeat + 1
-    journals.put(context.writer, run.journal)
-
+    error = mark_failing(context, run, step)
+    row = run.execution_row
     ended_ms = step.end_time.ToMilliseconds()
     started_ms, tried = min(step.start_time.ToMilliseconds(), ended_ms), _as_attempt(run, step)
     if started_ms == ended_ms:
@@ -53,6 +49,16 @@ def on_failure(context: ApplyContext, run: Run, step: JournalEntry) -> None:
     context.queues.count(Flow.FAILED, context.catalog.profile(row[rows.EXECUTION_PROFILE]).queue, 1)
     event_counters.attempt_ended(context, row, ATTEMPT_OUTCOME_FAILED, started_ms, ended_ms)
     immediate.on_failed_try(context, keys.pack_id(run.journal.execution), row)
+
+
+def mark_failing(context: ApplyContext, run: Run, step: JournalEntry) -> str:
+    """Gives the execution the flag FAILING_STEP and the error of this try. Returns that error."""
+    error = f"{step.error.error_class}: {step.error.message}".removesuffix(": ").removeprefix(": ")
+    error = error.encode()[: limits.ERROR_MAX_BYTES].decode(errors="ignore")
+    run.put_execution(rows.changed_execution(run.execution_row, add_flags=rows.FAILING_STEP, error=error))
+    run.journal.failing_step, run.journal.failed_tries = step.name, step.repeat + 1
+    journals.put(context.writer, run.journal)
+    return error
 
 
 def on_success(context: ApplyContext, run: Run, step: JournalEntry) -> None:

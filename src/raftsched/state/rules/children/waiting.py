@@ -4,18 +4,21 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits, sleeps
+from raftsched.model import levels, limits, sleeps
 from raftsched.model.errors import InvalidField
-from raftsched.model.retry import SHUTDOWN_CLASS, WAITING_CLASS
+from raftsched.model.retry import PAUSED_CLASS, SHUTDOWN_CLASS, WAITING_CLASS
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import WaitChecked
 from raftsched.state.rules.children import returning, signals, tries
+from raftsched.state.rules.children.journal import Run, go_past_failures
 from raftsched.state.rules.executions import failures, retries
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.store import keys, rows
 from raftsched.store.executions import families, journals, signal_rows, trees
 from raftsched.store.executions.families import NEVER_MS, Counts, Family, Spawn, Wait
 from raftsched.v1.child_pb2 import (
+    JOURNAL_ENTRY_TYPE_STEP,
+    JOURNAL_OUTCOME_FAILED,
     JOURNAL_OUTCOME_PENDING,
     JOURNAL_OUTCOME_TIMED_OUT,
     WAIT_OUTCOME_CHILD_FAILED,
@@ -111,6 +114,18 @@ def snooze(context: ApplyContext, execution: int, execution_row: bytes, report: 
                 report = replace(report, classes=(step.entry.error.error_class,))
                 failures.pause(context, keys.pack_id(execution), execution_row, report)
                 return
+    elif context.level >= levels.FAILED_TRIES and not {PAUSED_CLASS, SHUTDOWN_CLASS}.isdisjoint(report.classes):
+        run = Run(context, execution, rows.number_at(execution_row, rows.EXECUTION_TOKEN), execution_row)
+        # The handler has not ended with the errors of these steps, so the next run must get them without another call.
+        if any(one.entry.concurrent for one in journals.unhandled(context.writer, run.journal.id, run.token)):
+            go_past_failures(context, run.journal, run.token)
+        step = run.find(journals.identity_of(JOURNAL_ENTRY_TYPE_STEP, report.error))
+        if PAUSED_CLASS in report.classes and step and step.entry.outcome == JOURNAL_OUTCOME_FAILED:
+            # Another step's success may have cleared the flag.
+            tries.mark_failing(context, run, step.entry)
+            report = replace(report, classes=(step.entry.error.error_class,))
+            failures.pause(context, keys.pack_id(execution), run.execution_row, report)
+            return
     elif family and not {WAITING_CLASS, SHUTDOWN_CLASS}.intersection(report.classes):
         _reopen_timeout(context, execution, rows.number_at(execution_row, rows.EXECUTION_TOKEN))
     failures.snooze(context, keys.pack_id(execution), execution_row, report)

@@ -11,16 +11,17 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, sleeps
 from raftsched.model.circuit_settings import CURRENT
 from raftsched.model.limits import HOUR_MS
+from raftsched.model.retry import PAUSED_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import get_execution
 from raftsched.state.queries.failing import failing_jobs
-from raftsched.state.results import Done, KeyClaimed, Retried
+from raftsched.state.results import Acknowledged, Done, KeyClaimed, Retried
 from raftsched.store import rows
 from raftsched.v1.alert_pb2 import ALERT_KIND_REPEATED_FAILURES
 from raftsched.v1.child_pb2 import WAIT_OUTCOME_DONE
 from raftsched.v1.limit_pb2 import LIMIT_SCOPE_HANDLER
 from tests.unit.state.support.alerts import alert_events, put_rule
-from tests.unit.state.support.flows import Flow
+from tests.unit.state.support.flows import DECLINED, Flow
 from tests.unit.state.support.machines import QUEUE, Node
 
 DOWN = {"message": "refused", "error_class": "ConnectionError"}
@@ -111,6 +112,31 @@ def test_a_try_that_pauses_in_place_is_failing_and_keeps_its_entry_in_a_later_ru
     flow.lose_lease()
     flow.fail_try(1)
     assert [entry.repeat for entry in flow.entries()] == [0, 1]
+
+
+def test_a_run_that_leaves_its_pauses_is_between_tries_and_keeps_its_other_failures(node: Node) -> None:
+    flow = Trying(node, max_attempts=2, max_elapsed_ms=10_000)
+    flow.retry()
+    for name in ("pay", "mail"):
+        node.want(KeyClaimed, flow.claim(name))
+    flow.fail_try()
+    node.want(Done, flow.completion("pay", error=DECLINED, concurrent=True))
+    node.want(Done, flow.completion("mail", concurrent=True))
+    assert not node.execution(flow.id).flags & rows.FAILING_STEP
+    report = command_pb2.FailedExecution(execution=flow.id, token=flow.token, snooze=True, retry_after_ms=HOUR_MS)
+    report.error, report.error_classes[:] = "charge", [PAUSED_CLASS]
+    # A report may arrive twice.
+    for _ in range(2):
+        assert not node.want(Acknowledged, command_pb2.Fail(failures=[report])).stale
+        row = node.execution(flow.id)
+        assert (flow.state, row.failures, row.error) == (ExecutionState.FAILED, 0, "ConnectionError: refused")
+        assert (row.changed_ms, failing(node)) == (node.now_ms + HOUR_MS, [flow.job])
+    assert flow.outcomes() == "handled DONE handled"
+    node.advance(20_000)
+    node.want(Retried, command_pb2.RetryNow(execution=flow.id))
+    flow.lease()
+    assert flow.step("charge", 1)
+    assert failing(node) == []
 
 
 def test_a_cancel_ends_a_pause(node: Node) -> None:
