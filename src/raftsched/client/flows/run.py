@@ -144,8 +144,8 @@ class Run:
         self._branches = Branches()
         # Whether a concurrent step has raised its error since the handler's own latest call.
         self._has_new_error = False
-        # The number of calls that wait for the siblings.
-        self._held = 0
+        # The numbers of the calls that wait for the siblings, and of the operations that have ended.
+        self._held = self._ended = 0
         # When the steps that pause in place next look whether the run is idle, by the monotonic clock.
         self._next_look_s = 0.0
         # The asyncio tasks whose steps wait to become operations, each with a future for the end of that wait.
@@ -278,7 +278,11 @@ class Run:
         # A task that a `gather` has left behind goes on to its next steps, and the call must follow those too. They
         # keep their tries, because they may be that task's own compensation.
         while True:
+            ended = self._ended
             await let_react(calls)
+            if ended != self._ended:
+                # That step's task has had less than the whole time to come to its next call.
+                continue
             with self.lock:
                 self._siblings.update(
                     one for one in self._running if one.kind == "step" and is_left_by_gather(one.task)
@@ -410,6 +414,7 @@ class Run:
             with self.lock:
                 self._running.remove(operation)
                 self._siblings.discard(operation)
+                self._ended += 1
                 self._next_look_s = time.monotonic() + _IDLE_S
             self._wake_waiters(operation)
             _in_operation.reset(outside)
