@@ -347,6 +347,7 @@ def test_the_next_steps_of_a_branch_precede_the_compensation(
     cluster: LocalCluster, can_capture: bool, is_nested: bool
 ) -> None:
     effects, is_caught = [], asyncio.Event()
+    later = ["capture", "book", "invoice", "mail", "archive", "report"]
 
     async def call(name: str) -> None:
         effects.append(name)
@@ -359,7 +360,7 @@ def test_the_next_steps_of_a_branch_precede_the_compensation(
 
     async def flow(ctx: Context) -> None:
         async def pay() -> None:
-            for name in ("authorize", "capture", "book"):
+            for name in ("authorize", *later):
                 step = ctx.astep(name, call, name)
                 await (asyncio.gather(step) if is_nested else step)
 
@@ -371,7 +372,7 @@ def test_the_next_steps_of_a_branch_precede_the_compensation(
         await ctx.asleep(1)
 
     assert finish(cluster, flow, retry=BRIEF).state == "SUCCEEDED"
-    assert effects[2:] == [*(["capture", "book"] if can_capture else ["capture"] * 3), "refund"]
+    assert effects[2:] == [*(later if can_capture else ["capture"] * 3), "refund"]
 
 
 def test_a_later_run_waits_for_a_branch_that_was_between_two_steps(cluster: LocalCluster) -> None:
