@@ -375,6 +375,28 @@ def test_the_next_steps_of_a_branch_precede_the_compensation(
     assert effects[2:] == [*(later if can_capture else ["capture"] * 3), "refund"]
 
 
+def test_a_later_run_may_cancel_an_interrupted_step_before_it_begins(cluster: LocalCluster) -> None:
+    async def flow(ctx: Context) -> None:
+        has_authorized = asyncio.Event()
+
+        async def reserve() -> None:
+            await has_authorized.wait()
+            raise PermanentError
+
+        async def pay() -> None:
+            await ctx.astep("authorize", has_authorized.set)
+            await ctx.astep("capture", asyncio.Event().wait)
+
+        tasks = asyncio.create_task(ctx.astep("reserve", reserve)), asyncio.create_task(pay())
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        tasks[1].cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        await ctx.asleep(1)
+        await ctx.asleep(1)
+
+    assert finish(cluster, flow).state == "SUCCEEDED"
+
+
 def test_a_later_run_waits_for_a_branch_that_was_between_two_steps(cluster: LocalCluster) -> None:
     effects = []
 

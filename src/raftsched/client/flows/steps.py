@@ -91,10 +91,7 @@ class Steps:
         with checking():
             codec = StepCodec(function.func, max_bytes=MAX_STEP_RESULT_BYTES)
         with self.run.entering():
-            await self.run.admit(calls)
-            first = self.run.journal.find(Identity(STEP, name, self.repeats[name]))
-            if first is None or not first.concurrent:
-                await self.run.order.catch_up(calls, only_remembered=True)
+            await self._enter(calls, name)
         with self.run.operation("step", name) as operation:
             await self.run.wait_for_pauses(calls)
             if operation.is_nested:
@@ -110,6 +107,20 @@ class Steps:
             return codec.decode(bytes(stored))
         except Exception as error:  # noqa: BLE001 - the type's own validators may raise anything
             self.run.end_unreadable(f"the result of the step {name!r}", error)
+
+    async def _enter(self, calls: Calls, name: str) -> None:
+        """Waits until the step may begin."""
+        first = self.run.journal.find(call := Identity(STEP, name, self.repeats[name]))
+        try:
+            await self.run.admit(calls)
+            if first is None or not first.concurrent:
+                await self.run.order.catch_up(calls, only_remembered=True)
+        except asyncio.CancelledError:
+            if first is not None and first.handled and first.error.details == INTERRUPTED:
+                # The handler has cancelled the step as in an earlier run, only sooner.
+                self.run.recorded(call)
+                self.repeats[name] += 1
+            raise
 
 
 class _Step:
