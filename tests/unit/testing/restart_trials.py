@@ -29,7 +29,8 @@ class Trial:
     # By the name of the step, the child or the send. A step's effect is deduplicated by its idempotency key.
     effects: Counter[str] = field(default_factory=Counter)
     tries: Counter[str] = field(default_factory=Counter)
-    # By the name of a loose send, the number of all tries before it was first made.
+    # The number of all steps' tries, and by the name of a loose send, that number when it was first made.
+    step_tries: int = 0
     tries_before: dict[str, int] = field(default_factory=dict)
     keys: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     # The steps that may or may not take effect, depending on which branch ends first.
@@ -47,6 +48,7 @@ class Trial:
         self.past = max(self.past, past, key=len)
         self.undone |= undoes
         self.tries[name] += 1
+        self.step_tries += 1
         is_first = self.tries[name] == 1
         await asyncio.sleep(random.Random(f"{self.restart_at} {name} {self.tries[name]}").choice([0, 0, 0.002, 0.005]))
         if name in self.undone:
@@ -114,7 +116,7 @@ class _Run:
                     request_id = None if way == "loose" else f"{self._index}-{name}"
                     await self._note.using(request_id=request_id).asend(self._index, name)
                     # Like a step's function, a send is repeated if its run ends before the journal has a later entry.
-                    tries = self._trial.tries.total()
+                    tries = self._trial.step_tries
                     if way == "loose" and self._trial.tries_before.setdefault(name, tries) < tries:
                         self._trial.faults.append(f"{name} is sent again after a later step")
                 case Together():
