@@ -95,7 +95,7 @@ func (c *call) upload(ctx context.Context, jobs iter.Seq2[JobSpec, error]) (*pb.
 			return nil, err
 		} else if err != nil {
 			// The journal has no record of this error, so a later run could not take the same path after it.
-			return nil, c.end(err)
+			return nil, c.end(c.afterLooseSend(err))
 		}
 		job, err := childJob(spec)
 		if err != nil {

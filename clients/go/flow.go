@@ -442,7 +442,7 @@ func (f *flow) conclude(err error) error {
 		}
 		wasPermanent := failureOf(err, f.e.client.config.tokens).Permanent
 		if step := failures.finalSource(err, reopenedSteps); step != "" {
-			err = f.finalError(err, step)
+			err = f.finalError(err, fmt.Sprintf("this error of the step %q is final, because the handler went on after it", step))
 		} else if failures.reopensLastTry(reopenedSteps) && !f.e.isSnooze(err) {
 			err = Permanent(err)
 		}
@@ -450,7 +450,7 @@ func (f *flow) conclude(err error) error {
 			// The cluster counts such a failure for paces and circuit breakers, unlike other permanent ones.
 			err = annotate(err, func(failure *pb.Failure) { failure.ErrorBases = append(failure.ErrorBases, lastAttemptClass) })
 		}
-		return cmp.Or(f.checkSnooze(err, reopenedSteps), err)
+		return cmp.Or(f.checkSnooze(err, reopenedSteps), f.afterLooseSend(err))
 	}
 	if !endsEarly {
 		if err = f.read(); err == nil {
@@ -469,13 +469,13 @@ func (f *flow) hasReturned() bool {
 	}
 }
 
-// finalError applies J15 to a handler's error that comes from the final failure of a step.
-func (f *flow) finalError(err error, step string) error {
+// finalError makes a handler's retryable error permanent, and adds the reason to its text (J15, J17).
+func (f *flow) finalError(err error, reason string) error {
 	failure := failureOf(err, f.e.client.config.tokens)
 	if failure.Permanent || failure.Snooze {
 		return err
 	}
-	advice := fmt.Sprintf(" (this error of the step %q is final, because the handler went on after it)", step)
+	advice := " (" + reason + ")"
 	// The verb wraps the error without repeating its text, which is shortened to leave room for the advice.
 	return Permanent(fmt.Errorf("%s%s%.0w", truncate(failure.Error, maxErrorBytes-len(advice)), advice, err))
 }

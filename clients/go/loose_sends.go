@@ -71,6 +71,16 @@ func (f *flow) mayBeInCall() bool {
 	return isBusy && (isInside((*call).perform, (*call).upload) || !isInside(handler.recovering))
 }
 
+// afterLooseSend makes an error permanent if a retry would repeat a loose send.
+func (f *flow) afterLooseSend(err error) error {
+	var hasCalls bool
+	f.locked(func() { hasCalls = f.failures.calls > 0 })
+	if task := f.e.looseSend.Load(); task != nil && hasCalls {
+		return f.finalError(err, fmt.Sprintf("the handler sends the task %q outside a step, which a retry would repeat", *task))
+	}
+	return err
+}
+
 func looseSendError(task string) error {
 	return Permanent(fmt.Errorf("the handler sends the task %q outside a step, and would send it again after each wait, "+
 		"retry or restart: send it inside a step, with RunStep, or give it a RequestID", task))

@@ -414,9 +414,18 @@ async def test_a_job_is_sent_once_or_the_flow_is_refused(world: World, interpret
         await refusal(flow, name)
         assert await count(name) == 0
 
-        flow = await world.start(step("charge"), send(name := next(names)), step("ship"), ask("end"), end=["down"])
-        assert name in (await flow.dead_letter()).error
+        flow = await world.start(step("charge"), send(name := next(names)), ask("read"), step("ship"), read=["down"])
+        await refusal(flow, name)
+        assert (await count(name), flow.asked) == (1, ["charge", "read"])
+
+        flow = await world.start(step("charge"), send(name := next(names)), step("ship"), ask("end"), end=["snooze"])
+        await refusal(flow, name)
         assert (await count(name), flow.asked) == (1, ["charge", "ship", "end"])
+
+        # A handler without steps or waits is retried as a whole.
+        flow = await world.start(send(name := next(names)), ask("read"), read=["down"])
+        await flow.notes()
+        assert await count(name) == 2
 
 
 @rule("J18")

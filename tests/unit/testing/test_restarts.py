@@ -11,7 +11,7 @@ from raftsched.client.attempt.dedup import Calls
 from raftsched.client.flows import ordering
 from raftsched.client.flows.run import Run
 from raftsched.testing import LocalCluster
-from tests.unit.testing.restart_plans import Action, Guarded, Planner, Send, Signal, Sleep, Step, Together
+from tests.unit.testing.restart_plans import Action, Guarded, Planner, Send, Signal, Sleep, Spawn, Step, Together
 from tests.unit.testing.restart_trials import TRIES, Shop, Trial
 
 
@@ -91,8 +91,9 @@ def test_a_restart_at_any_point_changes_no_effect(cluster: LocalCluster, shop: S
     assert next(faults_of(cluster, shop, plan), None) is None, plan
 
 
-def test_a_restart_repeats_no_send_between_steps(cluster: LocalCluster, shop: Shop) -> None:
-    plan: list[Action] = [Step("charge", "works"), Send("receipt", "loose"), Step("ship", "flaky"), Sleep("")]
+@pytest.mark.parametrize("following", [Step("ship", "flaky"), Spawn("parcels", "query is flaky")])
+def test_a_restart_repeats_no_send_between_steps(cluster: LocalCluster, shop: Shop, following: Action) -> None:
+    plan = [Step("charge", "works"), Send("receipt", "loose"), following, Sleep("")]
     assert next(faults_of(cluster, shop, plan), None) is None
 
 

@@ -266,7 +266,6 @@ def test_a_retry_does_not_repeat_a_loose_send(cluster: LocalCluster, start: Star
     def flow(ctx: Context) -> None:
         ctx.step("charge", int)
         send()
-        ctx.step("ship", int)
         raise ConnectionError
 
     ended = start(flow)(HOUR)

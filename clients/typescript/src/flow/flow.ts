@@ -156,7 +156,7 @@ export class Flow {
     let failure = thrown;
     try {
       const { steps: unhandledSteps, spawns: unhandledSpawns, final } = run.unhandled.behind(thrown);
-      if (final) failure = asFinal(thrown, final);
+      failure = final ? asFinal(thrown, final) : run.afterLooseSend(thrown);
       if (unhandledSteps.length || unhandledSpawns.length) {
         await run.call(ChildService.method.amendJournal, { ...run.lease, unhandledSteps, unhandledSpawns });
       }

@@ -5,7 +5,7 @@ import { status } from "@grpc/grpc-js";
 import { pause } from "../channels.js";
 import type { Client } from "../client.js";
 import { isFromNetwork, isRetryable, RaftschedError } from "../errors.js";
-import { type FailureReport, JournalMismatch, PermanentError, Snooze } from "../failures.js";
+import { type FailureReport, FinalFailure, failureOf, JournalMismatch, PermanentError, Snooze } from "../failures.js";
 import { ChildService, type JournalEntry, JournalEntryType } from "../gen/raftsched/v1/child_pb.js";
 import type { ClaimRequestSchema, ClaimResponse, CompleteRequestSchema } from "../gen/raftsched/v1/dedup_pb.js";
 import type { JobKind } from "../gen/raftsched/v1/worker_pb.js";
@@ -133,7 +133,7 @@ export class Run {
     this.settings.onCall?.();
     const isNewStage = call.type !== JournalEntryType.STEP && call.type !== JournalEntryType.PATCH;
     if (isNewStage) this.unhandled.onCall();
-    for (const error of this.failedLists.values()) throw this.end(error);
+    for (const error of this.failedLists.values()) throw this.end(this.afterLooseSend(error));
     await this.read();
     const entry = this.journal.reach(call);
     if (entry && isSettled(entry)) return { entry, settled: entry };
@@ -155,6 +155,13 @@ export class Run {
     const text = `the handler has ${action} without reaching ${skipped}; decide branches in steps, and ${advice}`;
     const isOldCode = this.journal.hasMissedRecentPatch(entry, Date.now());
     return this.end(isOldCode ? new Snooze(OLD_CODE_SNOOZE_MS, text) : new JournalMismatch(text));
+  }
+
+  /** Returns what to report for an error: a permanent failure if a retry would repeat a loose send (rule J17). */
+  afterLooseSend(thrown: unknown): unknown {
+    const { permanent, snooze } = failureOf(thrown);
+    if (this.looseSend === undefined || !this.unhandled.hasCalls || permanent || snooze) return thrown;
+    return new FinalFailure(thrown, `the handler sends "${this.looseSend}" outside a step, which a retry would repeat`);
   }
 
   /** Applies rule J17 to a loose send that two runs would make. */

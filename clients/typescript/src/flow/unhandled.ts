@@ -35,6 +35,10 @@ export class Unhandled {
   /** Whether a step or a spawn has thrown a snooze. */
   hasCallSnoozed = false;
 
+  get hasCalls(): boolean {
+    return this.#calls > 0;
+  }
+
   onCall(): void {
     this.#calls++;
   }

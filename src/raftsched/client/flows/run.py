@@ -453,7 +453,7 @@ class Run:
         if call.type == SPAWN:
             self.spawn_errors.pop(call.name, None)
         for error in [*self.spawn_errors.values()]:
-            self.end(error)
+            self.end(self._after_loose_send(error) or error)
         if missed is not None:
             self._leave_journal(missed, call)
         if entry is None and (patch := self.journal.unknown_patch(_is_recent)):
@@ -538,10 +538,19 @@ class Run:
         return steps
 
     def _check_final(self, error: BaseException, reopened_steps: set[str]) -> None:
-        """Makes the failure permanent if rule J14 or J15 says so."""
+        """Makes the failure permanent if rule J14, J15 or J17 says so."""
         reason = self.failures.why_final(error, reopened_steps)
         if reason and self.ending is None and not report_of(error).permanent:
             self.ending = FinalFailure(error, reason, is_last_attempt=self.failures.has_used_up_tries)
+        self.ending = self.ending or self._after_loose_send(error)
+
+    def _after_loose_send(self, error: BaseException) -> FinalFailure | None:
+        """Returns a permanent failure in place of an error whose retry would repeat a loose send."""
+        if not (self.loose_send and self.failures.calls and isinstance(error, Exception)):
+            return None
+        if (report := report_of(error)).permanent or report.snooze:
+            return None
+        return FinalFailure(error, f"this flow sends {self.loose_send} outside of a step, which a retry would repeat")
 
     def _check_snooze(self, reopened_steps: set[str]) -> None:
         """Applies rule J11."""
