@@ -214,6 +214,20 @@ async def test_a_run_whose_steps_all_pause_frees_its_slot(world: World, interpre
         assert sorted(flow.asked) == ["card", "card", "card", "mail", "pay"]
 
 
+@rule("J20")
+async def test_several_pausing_steps_free_the_slot(world: World, interpreter: list[str]) -> None:
+    async def is_paused() -> bool:
+        return (await flow.execution()).state == "FAILED"
+
+    both = block("parallel", retried("card", 2, HOUR_MS), retried("hotel", 2, HOUR_MS))
+    async with world.worker(interpreter):
+        flow = await world.start(both, **held("card", "hotel"))
+        await flow.has_asked("card", "hotel")
+        for name in ("card", "hotel"):
+            await flow.end_try(name, "declined")
+        await eventually(is_paused, "the snooze", every_s=0.1)
+
+
 @rule("J5")
 async def test_a_drain_repeats_no_concurrent_step_that_has_failed(world: World, interpreter: list[str]) -> None:
     both = block("parallel", block("try", step("pay")), step("mail"))

@@ -37,14 +37,17 @@ class Draining:
 
     async def await_(self, timeout: float | None = None) -> bool:  # noqa: ASYNC109 - the same as `wait`
         """The awaitable form of `wait`, for any event loop."""
-        woken = asyncio.Event()
-        wake = partial(asyncio.get_running_loop().call_soon_threadsafe, woken.set)
+        woken, loop = asyncio.Event(), asyncio.get_running_loop()
+        wake = partial(loop.call_soon_threadsafe, woken.set)
+        # Steps pause here, and flows/timeouts.py would take an asyncio timeout for the handler's.
+        timer = None if timeout is None else loop.call_later(timeout, woken.set)
         self._wakers.add(wake)
         try:
             if not self:
-                with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(woken.wait(), timeout)
+                await woken.wait()
         finally:
+            if timer is not None:
+                timer.cancel()
             self._wakers.discard(wake)
         return self.is_set()
 
