@@ -132,6 +132,9 @@ type Key struct {
 // result instead. After an error or a lost lease, the next attempt takes over the key and calls work again, although
 // the earlier call may have done a part of the work.
 func Dedup[T any](ctx context.Context, e *Execution, key Key, work func() (T, error)) (result T, err error) {
+	if err := e.refuseIfSuspended(); err != nil {
+		return result, err
+	}
 	request := &pb.ClaimRequest{Key: key.Name}
 	if key.Name == "" {
 		if request.Key, err = e.idempotencyKey(); err != nil {

@@ -11,13 +11,18 @@ import (
 // without a request id of the caller's, so every run of the handler would create that job again. Only the context
 // tells that a handler makes the call.
 func checkLooseSend(ctx context.Context, request any) error {
-	job := jobWithoutRequestID(request)
-	if job == nil {
+	switch request.(type) {
+	case *pb.CreateJobRequest, *pb.BatchCreateJobsRequest, *pb.CreateWorkflowRequest, *pb.BulkCreateJobsRequest:
+	default:
 		return nil
 	}
 	e, _ := ctx.Value(runningKey{}).(*Execution)
 	if e == nil || e.deduplicating.Load() > 0 || e.isInMiddleware.Load() {
 		return nil
+	}
+	job := jobWithoutRequestID(request)
+	if job == nil {
+		return e.refuseIfSuspended()
 	}
 	task := job.Handler
 	if e.hasEntries || e.flow.Load() != nil {
@@ -37,6 +42,18 @@ func checkLooseSend(ctx context.Context, request any) error {
 	}
 	e.looseSend.CompareAndSwap(nil, &task)
 	return nil
+}
+
+// refuseIfSuspended precedes a send or a Dedup, lest a handler act on a suspension that it takes for a step's error.
+func (e *Execution) refuseIfSuspended() error {
+	ended := e.endedBy()
+	if ended == nil || !e.isSnooze(ended) || e.deduplicating.Load() > 0 || e.isInMiddleware.Load() {
+		return nil
+	}
+	if f := e.flow.Load(); f.hasReturned() || f.mayBeInCall() {
+		return nil
+	}
+	return ended
 }
 
 // jobWithoutRequestID returns the first job that a request creates without a request id, or nil.

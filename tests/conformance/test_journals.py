@@ -428,6 +428,20 @@ async def test_a_job_is_sent_once_or_the_flow_is_refused(world: World, interpret
         assert await count(name) == 2
 
 
+@rule("J17")
+async def test_a_handler_that_goes_on_after_a_suspension_has_no_effect(world: World, interpreter: list[str]) -> None:
+    name = f"{world.queue}.refund"
+    async with world.worker(interpreter):
+        for effect in (send(name, request_id=name), {"do": "dedup", "id": "refund"}):
+            flow = await world.start(block("undo", GO, otherwise=[effect]))
+            await flow.wake("go")
+            await flow.notes()
+            assert (flow.asked, name in [job.handler async for job in world.client.list(linearizable=True)]) == (
+                [],
+                False,
+            )
+
+
 @rule("J18")
 @pytest.mark.parametrize("order", ["cab", "bca"])
 async def test_concurrent_steps_end_in_the_same_order_in_every_run(

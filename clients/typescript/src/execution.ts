@@ -124,8 +124,8 @@ export class Execution {
     return withSendChecks(withAuthor(this.#backend.client, this.id), (handler) => Execution.admitSend(this, handler));
   }
 
-  /** Applies rule J17 to a job without a request id. It is static, so that handlers do not see it. */
-  static admitSend(execution: Execution, handler: string): Promise<void> | undefined {
+  /** Applies rule J17 to a send or a `dedup`. It is static, so that handlers do not see it. */
+  static admitSend(execution: Execution, handler?: string): Promise<void> | undefined {
     if (execution.#dedups || execution.#isInMiddleware || execution.#attempt.hasEnded) return undefined;
     return execution.#flow.admitSend(handler);
   }
@@ -203,6 +203,7 @@ export class Execution {
     const keep = keepMs === undefined ? undefined : durationFromMs(Math.round(checkedMs("keepMs", keepMs)));
     const owned = { namespace: this.job.namespace, key: key || this.idempotencyKey, token: this.token };
     const request = { ...owned, keep, executionId: this.id };
+    await Execution.admitSend(this);
     const claim = await this.#backend.claim(request, this.signal);
     if (claim.completed) return decodeResult(decode, claim.result);
     if (!claim.claimed) throw new KeyBusy(owned.key);

@@ -194,6 +194,8 @@ class Context:
                 the attempt that claimed it is in progress. Default: 7 days, and beyond that while the execution is
                 unfinished or can be replayed.
         """
+        if not (current.in_dedup.get() or current.in_middleware.get()):
+            self.refuse_if_suspended()
         return Dedup(
             self._calls,
             key=key or self.idempotency_key,
@@ -468,6 +470,11 @@ class Context:
                 stopped=partial(_stop_of, weakref.ref(self)),
             ),
         )
+
+    def refuse_if_suspended(self) -> None:
+        """Internal to the SDK: precedes a send or a `dedup` block. Raises Suspended if the run is over."""
+        if self.family is not None:
+            self.family.run.refuse_if_suspended()
 
     def note_send(self, handler: str) -> None:
         """Internal to the SDK: precedes a send without a request id. Raises if a later run would repeat it."""

@@ -64,11 +64,12 @@ export class Flow {
     return error === this.#run.ended;
   }
 
-  /** Applies rule J17 before the caller creates a job without a request id. The call must await any promise. */
-  admitSend(handler: string): Promise<void> | undefined {
+  /** Applies rule J17 before a send or a `dedup`; see `AdmitSend`. */
+  admitSend(handler?: string): Promise<void> | undefined {
     const run = this.#run;
     if (scopeIn(run) || run.closed || run.settings.execution.signal.aborted) return undefined;
-    // A `catch` or `finally` block also runs when the handler leaves for a wait.
+    // A `catch` or `finally` block also runs when the handler leaves for a wait, and so does code after `allSettled`.
+    if (handler === undefined) return run.ended instanceof Snooze ? Promise.reject(run.ended) : undefined;
     if (run.ended) return Promise.reject(run.ended);
     run.looseSend = handler;
     if (!run.settings.hasEntries) return undefined;

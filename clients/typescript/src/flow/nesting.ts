@@ -8,8 +8,8 @@ export interface Scope {
   readonly key?: string;
 }
 
-/** Applies rule J17 to a job without a request id. The send must await any promise. */
-export type AdmitSend = (handler: string) => Promise<void> | undefined;
+/** Applies rule J17 to a send, which must await any promise. `handler` is that of a job without a request id. */
+export type AdmitSend = (handler?: string) => Promise<void> | undefined;
 
 /** The scope of a flow's handler, outside its steps and spawns. */
 interface HandlerScope {

@@ -44,7 +44,7 @@ function checked(admit: AdmitSend, name: string | symbol, given: unknown[], send
   const hasId = (given[OPTIONS_AT.get(name) as number] as Named)?.requestId !== undefined;
   const targets = [typeof given[0] === "string" ? { handler: given[0] } : given[0]].flat() as Named[];
   const loose = hasId || isEmpty ? undefined : targets.find((one) => one?.requestId === undefined);
-  const admitting = loose && admit(String(loose.handler));
+  const admitting = admit(loose && String(loose.handler));
   if (!admitting) return admitted(send);
   const sending: Promise<unknown> = admitting.then(
     () => admitted(send),

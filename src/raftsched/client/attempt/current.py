@@ -28,8 +28,10 @@ def add_host(host: Host) -> None:
 
 def note_send(handler: str, request_id: str | None) -> None:
     """Precedes every creation of a job or a run. Raises if a flow would repeat it; see `Run.note_send`."""
-    if request_id is None and (context := running.get()) is not None and not (in_dedup.get() or in_middleware.get()):
-        context.note_send(handler)
+    if (context := running.get()) is not None and not (in_dedup.get() or in_middleware.get()):
+        context.refuse_if_suspended()
+        if request_id is None:
+            context.note_send(handler)
 
 
 def run_of(handler: str) -> int | None:

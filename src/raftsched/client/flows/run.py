@@ -195,14 +195,14 @@ class Run:
             self._end_for_loose_send()
         self.end(UnknownField(text), Suspended(text))
 
+    def refuse_if_suspended(self) -> None:
+        """A handler goes on after a suspension in a `finally` block, or if a `gather` returns it as a result (J17)."""
+        if isinstance(self._refusal, Suspended) and _in_operation.get() is None and not self.is_closed:
+            self._refuse(self._refusal)
+
     def note_send(self, handler: str) -> None:
         """Applies rule J17 to a job that the handler is about to create without a request id."""
-        if _in_operation.get() is not None or self.is_closed:
-            return
-        if isinstance(self._refusal, Suspended):
-            # The send is in a `finally` block, which the next run reaches too.
-            self._refuse(self._refusal)
-        if self._refusal is None:
+        if _in_operation.get() is None and not self.is_closed and self._refusal is None:
             self.loose_send = handler
             if self.journal.has_entries_ahead(is_concurrent=False):
                 self._end_for_loose_send()
