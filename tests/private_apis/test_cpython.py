@@ -71,6 +71,11 @@ def test_there_is_a_running_loop_only_inside_one() -> None:
     assert asyncio.run(is_found())
 
 
+async def test_a_task_group_knows_the_task_that_awaits_it() -> None:
+    async with asyncio.TaskGroup() as group:
+        assert group._parent_task is asyncio.current_task()
+
+
 @pytest.mark.parametrize("is_handler", [False, True])
 def test_a_traceback_leads_to_the_context_of_the_loops_callback(is_handler: bool) -> None:
     """The way leads through the frame of `Handle._run`, to the handle's `_context`."""
