@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from raftsched.client import Context, PermanentError, RetryPolicy, Snooze, Worker, current_context
-from raftsched.client.flows import sleeps
+from raftsched.client.flows import ordering, sleeps
 from raftsched.dispatch.lease_features import ENCODED_FEATURES
 from raftsched.model import levels
 from raftsched.testing import LocalCluster
@@ -395,6 +395,39 @@ def test_a_later_run_may_cancel_an_interrupted_step_before_it_begins(cluster: Lo
         await ctx.asleep(1)
 
     assert finish(cluster, flow).state == "SUCCEEDED"
+
+
+def test_a_step_that_begins_before_a_waiting_call_is_concurrent(
+    cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The whole first try of "capture" then fits into the time for which "note" lets the branches react.
+    monkeypatch.setattr(ordering, "_REACTION_ITERATIONS", 3_000)
+    errors = [OSError()]
+
+    def capture() -> None:
+        if errors:
+            raise errors.pop()
+
+    async def flow(ctx: Context) -> None:
+        has_authorized, has_failed = asyncio.Event(), asyncio.Event()
+
+        async def reserve() -> None:
+            await has_authorized.wait()
+            raise PermanentError
+
+        async def pay() -> None:
+            await ctx.astep("authorize", has_authorized.set)
+            await ctx.astep("capture", capture)
+
+        branches = ctx.astep("reserve", reserve), pay(), ctx.astep("pack", has_failed.wait)
+        tasks = [asyncio.create_task(branch) for branch in branches]
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        has_failed.set()
+        await ctx.astep("note", int)
+        await asyncio.gather(*tasks, return_exceptions=True)
+        await ctx.asleep(1)
+
+    assert (finish(cluster, flow, retry=BRIEF).state, errors) == ("SUCCEEDED", [])
 
 
 def test_a_later_run_waits_for_a_branch_that_was_between_two_steps(cluster: LocalCluster) -> None:

@@ -148,8 +148,8 @@ class Run:
         self._held = self._ended = 0
         # When the steps that pause in place next look whether the run is idle, by the monotonic clock.
         self._next_look_s = 0.0
-        # The asyncio tasks whose steps wait to become operations, each with a future for the end of that wait.
-        self._entering: dict[asyncio.Task[Any], Future[None]] = {}
+        # The asyncio tasks and threads whose steps wait to become operations, each with a future for that wait's end.
+        self._entering: dict[asyncio.Task[Any] | threading.Thread, Future[None]] = {}
         # The threads without the handler's context variables that have got a step's key.
         self._helpers: set[threading.Thread] = set()
         # The kind, and the key or name, of each spawn and step that is in progress or has succeeded.
@@ -308,21 +308,19 @@ class Run:
     @contextmanager
     def entering(self) -> Iterator[None]:
         """Encloses what a step waits for before it becomes an operation."""
-        if (task := _current_task()) is None:
-            yield
-            return
-        self._entering[task] = Future()
+        caller = _current_task() or threading.current_thread()
+        self._entering[caller] = Future()
         try:
             yield
         finally:
-            self._entering.pop(task).set_result(None)
+            self._entering.pop(caller).set_result(None)
 
     def _left_behind_entry(self) -> Future[None] | None:
         loop = asyncio._get_running_loop()
-        entering = self._entering.copy().items()
-        return next(
-            (entered for task, entered in entering if task.get_loop() is loop and is_left_by_gather(task)), None
-        )
+        for caller, entered in self._entering.copy().items():
+            if isinstance(caller, asyncio.Task) and caller.get_loop() is loop and is_left_by_gather(caller):
+                return entered
+        return None
 
     def refuse_if_ended(self) -> None:
         if self._refusal is not None:
@@ -401,6 +399,9 @@ class Run:
                 )
             if other is not None:
                 other.is_concurrent = operation.is_concurrent = True
+            elif kind == "step" and self._entering:
+                # A later run may begin the waiting step first.
+                operation.is_concurrent = True
             self.used.add((kind, name))
             self._running.add(operation)
             self.failures.begin_call()
