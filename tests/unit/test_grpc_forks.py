@@ -40,11 +40,14 @@ def test_a_fork_of_a_test_process_has_one_thread() -> None:
 
 @pytest.mark.suite("long")
 def test_a_fork_of_the_shell_worker_has_one_thread() -> None:
+    # This module imports gRPC, which no other code does before a real shell worker has started.
     script = f"""if True:
         from raftsched.cli.main import main
         from raftsched.client import Worker
-        from {__name__} import threads_in_a_fork
+        from raftsched.client.transport import fork_support
         async def serve(*_):
+            from {__name__} import threads_in_a_fork
+            assert fork_support.is_off
             print(threads_in_a_fork())
         Worker._serve = serve
         main(["worker", "--shell", "--queue=shell"])
