@@ -7,6 +7,7 @@ the handler. One that starts later may be part of a compensation, as in a `gathe
 import asyncio
 import inspect
 import threading
+from typing import Any
 from weakref import WeakSet
 
 # The packages that call a handler.
@@ -27,8 +28,16 @@ class Branches:
 
     def has_caller(self) -> bool:
         """Whether the caller is in a branch."""
-        caller = threading.current_thread() if asyncio._get_running_loop() is None else asyncio.current_task()
-        return caller in self._running and not is_called_by_worker()
+        return current_caller() in self._running and not is_called_by_worker()
+
+
+def current_task() -> "asyncio.Task[Any] | None":
+    """Unlike asyncio's function, it returns None outside of an event loop."""
+    return None if asyncio._get_running_loop() is None else asyncio.current_task()
+
+
+def current_caller() -> "asyncio.Task[Any] | threading.Thread":
+    return current_task() or threading.current_thread()
 
 
 def is_called_by_worker() -> bool:

@@ -30,7 +30,7 @@ from raftsched.client.errors import (
 )
 from raftsched.client.flows import transactions
 from raftsched.client.flows.awaiters import is_left_by_gather
-from raftsched.client.flows.branches import Branches, is_called_by_worker
+from raftsched.client.flows.branches import Branches, current_caller, current_task, is_called_by_worker
 from raftsched.client.flows.failures import Failures
 from raftsched.client.flows.journal import CANCEL, SPAWN, STEP, WAIT, Identity, Journal, is_settled
 from raftsched.client.flows.ordering import Order, let_react
@@ -64,10 +64,6 @@ step_key: ContextVar[str] = ContextVar("raftsched_step_key", default="")
 _in_operation: "ContextVar[Operation | None]" = ContextVar("raftsched_in_operation", default=None)
 
 
-def _current_task() -> "asyncio.Task[Any] | None":
-    return None if asyncio._get_running_loop() is None else asyncio.current_task()
-
-
 @dataclass(eq=False, slots=True)
 class Operation:
     """A step, spawn or wait in progress."""
@@ -94,7 +90,7 @@ class Operation:
     # Each is resolved when the operation ends, or clears one of the flags above.
     waiters: list[Future[None]] = field(default_factory=list)
     loop: asyncio.AbstractEventLoop | None = field(default_factory=asyncio._get_running_loop)
-    task: "asyncio.Task[Any] | None" = field(default_factory=_current_task)
+    task: "asyncio.Task[Any] | None" = field(default_factory=current_task)
 
     @property
     def is_nested(self) -> bool:
@@ -269,7 +265,7 @@ class Run:
         The call waits for those steps. They give up only if the handler has left them behind, since one that takes
         outcomes one by one still wants the others, and a branch's call is more often unrelated to them.
         """
-        if self._branches.has_caller() or is_left_by_gather(_current_task()):
+        if self._branches.has_caller() or is_left_by_gather(current_task()):
             await self._wait_for_siblings(calls)
             return
         with self.lock:
@@ -308,7 +304,7 @@ class Run:
     @contextmanager
     def entering(self) -> Iterator[None]:
         """Encloses what a step waits for before it becomes an operation."""
-        caller = _current_task() or threading.current_thread()
+        caller = current_caller()
         self._entering[caller] = Future()
         try:
             yield
