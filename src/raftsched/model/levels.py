@@ -53,6 +53,8 @@ DETAILED_JOURNALS = 9  # A journal stores the keys, tries and order of steps, an
 UNKNOWN_FIELD_WAITS = 9  # An execution that workers refuse for an unknown field becomes a dead letter after an hour.
 CHOSEN_REPLAYS = 9  # A replay forgets no step unasked, never fakes a lost result, and drops outdated signals.
 FAILED_TRIES = 9  # The failed try of a step counts as a failure, and its success ends a streak of such failures.
+REMEMBERED_TICKS = 9  # A job runs no tick that a predecessor has run, or whose execution retention may have removed.
+PAYLOAD_BOUNDARIES = 9  # A job stores which of its executions were created before its payload last changed.
 
 
 def require(needed: int, current: int, *, field: str) -> None:
