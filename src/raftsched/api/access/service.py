@@ -48,7 +48,6 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
         if (own := _namespace_admin(context)) is not None:
             grant_changes.keep_within(put.grant, own)
         put.MergeFrom(grants_pb2.PutGrant(sign_in=self._sign_in, namespace_admin=own))
-        put.may_follow_revocation = not (request.replace or request.HasField("reinstate"))
         if not request.reinstate:
             # The request's hash treats `reinstate=false` as unset, as the stored hashes do.
             request.ClearField("reinstate")

@@ -64,6 +64,7 @@ class AccessCalls(ClientPart):
         request.token_sha256 = hashlib.sha256(token.encode()).hexdigest()
         assign(request, "replace", replace)
         if reinstate or may_be_revoked:
+            # A node of the previous release needs the explicit false.
             assign(request, "reinstate", reinstate)
         if overlap is not None:
             set_duration(request.overlap, overlap, "overlap")

@@ -4,8 +4,8 @@ A grant gives a role to a token, a certificate or a person. The state machine st
 them. The state machine also keeps these invariants, whatever the order of concurrent calls:
 
 * A cluster that enforces roles keeps an admin who can sign in (`model/grant_changes.py`).
-* A token that was revoked or replaced gets no new grant, unless the command says `reinstate`, or completes a
-  replacement in two calls (`_completes_replacement`).
+* A token that was revoked or replaced gets no new grant, unless the command says `reinstate`. A command from a node of
+  the previous release may also complete a replacement in two calls (`_completes_replacement`).
 """
 
 from dataclasses import replace

@@ -78,11 +78,11 @@ async def test_an_admin_who_expires_is_enough_with_a_warning(tmp_path: Path) -> 
             assert (result.exit_code, "no admin token is valid after" in result.stderr) == (0, True)
 
 
-async def test_only_an_older_client_gets_a_just_revoked_token_back_with_a_changed_grant(tmp_path: Path) -> None:
+async def test_a_revoked_token_comes_back_only_with_reinstate(tmp_path: Path) -> None:
     async with enforcing(tmp_path) as teams, serving_http(teams.api) as http:
 
-        async def create(name: str, role: str) -> int:
-            body = {"name": name, "role": role, "token_sha256": token_hash("w" * 32).hex()}
+        async def create(name: str, role: str, **fields: bool) -> int:
+            body = {"name": name, "role": role, "token_sha256": token_hash("w" * 32).hex(), **fields}
             return (await http.send("POST /api/grants", body, authorization=f"Bearer {teams.admin_token}")).status
 
         await create("w", "VIEWER")
@@ -94,11 +94,9 @@ async def test_only_an_older_client_gets_a_just_revoked_token_back_with_a_change
         await teams.admin.create_token("w", Role.VIEWER)
         assert await create("w", "EDITOR") == 400
         await teams.admin.revoke("w")
-        await create("w", "EDITOR")
+        assert (await create("w", "EDITOR"), await role_of(teams, "w" * 32)) == (400, None)
+        await create("w", "EDITOR", reinstate=True)
         assert await role_of(teams, "w" * 32) == Role.EDITOR
-        await teams.admin.revoke("w")
-        teams.api.core.now_ms += 30_000
-        assert await create("w", "VIEWER") == 400
 
 
 async def test_a_replaced_token_is_called_revoked_under_every_name(tmp_path: Path) -> None:
