@@ -43,6 +43,8 @@ def test_an_unknown_name_is_refused_in_every_section() -> None:
 @pytest.mark.parametrize(
     ("values", "reason"),
     [
+        ({"workers": {"command": ["sh", "-c", "raftsched worker mail:app"]}}, "workers.schedules.command: "),
+        ({"workers": {"command": ["/app/start.sh"]}}, "workers.schedules.register=false"),
         ({"nodes": {"hold": [4]}}, "there is no node 4"),
         ({"image": {"tag": "0.7.0"}}, "needs raftsched 1.0.0 or later, not 0.7.0"),
         ({"guard": None}, "missing property 'guard'|guard is required"),
@@ -125,7 +127,7 @@ def test_pods_can_be_customized(section: str, kind: str) -> None:
         ({"args": ["--shell", "--queue=shell"]}, ["--grace=600s"], False),
         ({"args": ["--http=http://web/jobs", "--queue=web"]}, ["--grace=600s"], False),
         ({"command": ["python", "manage.py", "raftsched_worker"]}, ["--grace=600s"], True),
-        ({"command": ["/app/mail"]}, [], False),
+        ({"command": ["/app/mail"], "schedules": {"register": False}}, [], False),
         ({"command": ["/app/mail"], "schedules": {"command": ["/app/register"]}}, [], True),
     ],
 )

@@ -101,7 +101,8 @@ workers:
   # Registers the schedules of tasks after each install, upgrade and rollback.
   schedules:
     register: true
-    # Default: a Python worker's command, with --register-schedules.
+    # Default: a Python worker's command, with --register-schedules. Any other workers.command needs this value, or
+    # `register: false`.
     command: []
   # Lets KEDA set the number of pods, instead of `replicas`.
   autoscaling:

@@ -45,6 +45,11 @@
 {{- fail "workers.args: --shell needs --queue, and --http needs --queue or --handler" }}
 {{- end }}
 
+{{- $isKnown := or (include "raftsched.isPythonWorker" .) (include "raftsched.isBuiltInWorker" .) }}
+{{- if and $workers.schedules.register (not $workers.schedules.command) (not $isKnown) }}
+{{- fail "workers.schedules.command: the chart cannot tell how this workers.command registers its schedules. Give the command that does, or set workers.schedules.register=false if there is none" }}
+{{- end }}
+
 {{- if and $workers.autoscaling.enabled (not (or $workers.args $workers.command)) }}
 {{- fail "workers.autoscaling: there are no workers to scale; set workers.args or workers.command" }}
 {{- end }}
