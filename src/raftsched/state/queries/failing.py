@@ -16,11 +16,11 @@ from itertools import islice
 from typing import NamedTuple
 
 from raftsched.model.failure_groups import SILENT_EXIT
-from raftsched.model.limits import DAY_MS
+from raftsched.model.limits import DAY_MS, MINUTE_MS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.memory.standings import has_failed, is_dead, standing_of
 from raftsched.state.queries.failure_groups import failure_group_of
-from raftsched.state.queries.handovers import is_handover, waiting_retries
+from raftsched.state.queries.handovers import created_ms_of_tasks, is_handover, waiting_retries
 from raftsched.state.queries.replaced_runs import busy_jobs, keeps_being_replaced, replacing_jobs
 from raftsched.state.queries.search.executions import chain, newest_first
 from raftsched.state.queries.search.progress import Found, take
@@ -39,8 +39,10 @@ MAX_FOUND = 2_000
 MAX_WORK = 30_000
 _FOUND_WORK = 20
 # A further search finds the handovers whose retries have become due. They are among the cancelled executions, and most
-# of their retries have long ended, so only the newest are read.
+# of their retries have long ended, so beyond this many it reads only those that may belong to an unfinished run.
 _MAX_CANCELLED = 500
+_CLOCK_SKEW_MS = MINUTE_MS
+_IN_FLIGHT = [f"EXECUTION_STATE_{state}" for state in ("PENDING", "LEASED", "RUNNING")]
 # How many executions of a job are read to find the start of a streak of failures.
 MAX_STREAK_LINKS = 1_000
 
@@ -95,7 +97,7 @@ def failing_jobs(view: View, now_ms: int, dead_letters: Sequence[int] = ()) -> F
         for wanted in (
             ExecutionFilter(states=["EXECUTION_STATE_DEAD_LETTER"], unresolved=True),
             ExecutionFilter(states=["EXECUTION_STATE_FAILED"]),
-            ExecutionFilter(states=[f"EXECUTION_STATE_{state}" for state in ("PENDING", "LEASED", "RUNNING")]),
+            ExecutionFilter(states=_IN_FLIGHT),
         )
     )
     given = [(keys.unpack_id(key), row) for key, row in ExecutionReader(view).get_many(map(keys.pack_id, dead_letters))]
@@ -106,10 +108,8 @@ def failing_jobs(view: View, now_ms: int, dead_letters: Sequence[int] = ()) -> F
     for one in filter(lambda one: has_failed(one[1]) and not is_handover(one[1]), found):
         by_job[rows.number_at(one[1], rows.EXECUTION_JOB)].append(one)
     jobs = {job: _if_failing(view, job, failures, now_ms) for job, failures in by_job.items()}
-    ended = ExecutionFilter(states=["EXECUTION_STATE_CANCELLED"])
-    scan = newest_first(view, ended, view.state().executions, only_failed=True)
-    cancelled = take(scan, limit=_MAX_CANCELLED, max_cost=MAX_WORK)
-    retries = waiting_retries(view, [one for one in waiting.items + cancelled.items if is_handover(one[1])])
+    cancelled, misses_handovers, cancelled_work = _cancelled_failures(view)
+    retries = waiting_retries(view, [one for one in waiting.items + cancelled if is_handover(one[1])])
     for job, handover in retries.waiting.items():
         if jobs.get(job) is None:
             jobs[job] = FailingJob(job, handover, False, 0, _began_ms(handover[1]), False, is_retry=True)
@@ -126,13 +126,33 @@ def failing_jobs(view: View, now_ms: int, dead_letters: Sequence[int] = ()) -> F
     is_partial = dead.next is not None or waiting.next is not None or len(in_flight.items) == MAX_FOUND
     # Nor do many busy jobs under other overlap policies.
     is_partial |= len(busy) > MAX_FOUND and bool(replacing)
+    is_partial |= misses_handovers or retries.is_partial
     work = dead.examined + waiting.examined + in_flight.examined + _FOUND_WORK * len(failed)
-    work += cancelled.examined + _FOUND_WORK * len(cancelled.items) + retries.work
+    work += cancelled_work + _FOUND_WORK * len(cancelled) + retries.work
     work += _FOUND_WORK * (len(busy) + len(by_job))
     is_crowded = bool(minor) and dead.next is not None
-    return Failing(
-        [job for job in jobs.values() if job is not None], is_partial or retries.is_partial, work, is_crowded
-    )
+    return Failing([job for job in jobs.values() if job is not None], is_partial, work, is_crowded)
+
+
+def _cancelled_failures(view: View) -> tuple[list[Found], bool, int]:
+    """Returns executions that were cancelled after a failure, whether a needed handover may be missing, and the work.
+
+    A handover fails after it has created its retry's job. So one that is older than the jobs of all unfinished runs
+    has no retry among them.
+    """
+    newest_id, ended = view.state().executions, ExecutionFilter(states=["EXECUTION_STATE_CANCELLED"])
+    newest = take(newest_first(view, ended, newest_id, only_failed=True), limit=_MAX_CANCELLED, max_cost=MAX_WORK)
+    if newest.next is None:
+        return newest.items, False, newest.examined
+    runs = take(newest_first(view, ExecutionFilter(states=_IN_FLIGHT), newest_id), limit=MAX_FOUND, max_cost=MAX_WORK)
+    work = newest.examined + runs.examined + _FOUND_WORK * len(runs.items)
+    created_ms = created_ms_of_tasks(view, runs.items)
+    if not created_ms and (runs.next is None or not any(is_handover(row) for _, row in newest.items)):
+        return newest.items, False, work
+    if runs.next is None:
+        ended.since.FromMilliseconds(min(created_ms) - _CLOCK_SKEW_MS)
+    older = take(newest_first(view, ended, newest.next, only_failed=True), limit=MAX_FOUND, max_cost=MAX_WORK)
+    return newest.items + older.items, older.next is not None, work + older.examined
 
 
 def _split_minor(view: View, found: list[Found]) -> tuple[list[Found], dict[int, Found]]:

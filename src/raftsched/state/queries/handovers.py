@@ -64,6 +64,12 @@ def waiting_retries(view: View, handovers: Sequence[Found]) -> Retries:
     return searched._replace(waiting={job: handover for job, handover in found if _waits(view, job, handover[1])})
 
 
+def created_ms_of_tasks(view: View, executions: Sequence[Found]) -> list[int]:
+    """Returns when the jobs of these executions were created, for those of Celery's tasks. Any may be a retry."""
+    job_rows = (job_table.get(view, execution_row[rows.EXECUTION_JOB]) for _, execution_row in executions)
+    return [rows.number_at(row, rows.JOB_CREATED_MS) for row in job_rows if row is not None and _task_id(row)]
+
+
 def _search_by_task_id(view: View, handovers: Sequence[Found]) -> Retries:
     """Finds the newest job with each handover's task id. The caller checks whether that job still waits."""
     # Each task's newest handover, by task id and namespace.

@@ -8,7 +8,7 @@ from raftsched.client import HealthProblem, Verdict
 from raftsched.internal.v1 import command_pb2
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model.celery_tasks import ID_LABEL, retry_message, revoke_key
-from raftsched.state.queries import handovers
+from raftsched.state.queries import failing, handovers
 from raftsched.state.results import Leased
 from tests.unit.api.harness import Harness
 
@@ -141,3 +141,34 @@ async def test_the_verdict_is_unknown_if_an_old_workers_retry_is_not_found(
     await retry(harness, is_named=False)
     await send(harness, "another task", delay=MINUTE)
     assert (await harness.client.health(linearizable=True)).verdict == Verdict.UNKNOWN
+
+
+async def retry_and_succeed(harness: Harness, times: int) -> None:
+    for _ in range(times):
+        await send(harness, "another task")
+        await retry(harness, delay=timedelta(0))
+        harness.core.succeed(harness.lease_after(seconds=1))
+
+
+async def test_a_long_retry_is_named_behind_many_newer_ones(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(failing, "_MAX_CANCELLED", 2)
+    await send(harness)
+    job = await retry(harness, delay=timedelta(0))
+    harness.lease_after(seconds=1)
+    await retry_and_succeed(harness, 5)
+    assert await named(harness) == [job]
+    monkeypatch.setattr(failing, "MAX_FOUND", 2)
+    assert (await harness.client.health(linearizable=True)).verdict == Verdict.UNKNOWN
+
+
+async def test_many_retries_that_have_ended_leave_the_verdict_healthy(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(failing, "_MAX_CANCELLED", 2)
+    monkeypatch.setattr(failing, "MAX_FOUND", 2)
+    await retry_and_succeed(harness, 5)
+    assert await problems(harness) == []
+    harness.advance(minutes=2)
+    await send(harness)
+    harness.lease_after(seconds=0)
+    assert await problems(harness) == []
