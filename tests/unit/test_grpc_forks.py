@@ -53,3 +53,25 @@ def test_a_fork_of_the_shell_worker_has_one_thread() -> None:
         main(["worker", "--shell", "--queue=shell"])
     """
     assert last_line_of(script) == b"1"
+
+
+@pytest.mark.suite("long")
+@pytest.mark.parametrize(("setting", "verdicts"), [("0", b"{False}"), ("1", b"{True}")])
+def test_the_trial_of_fork_support_is_not_misled_by_a_channel_that_closes(setting: str, verdicts: bytes) -> None:
+    script = f"""if True:
+        import os
+        os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "{setting}"
+        import grpc
+        from raftsched.client.transport.fork_support import _restarts_threads
+        def fork():
+            channels.pop().close()
+            return os.fork()
+        channels, verdicts = [], set()
+        for _ in range(10):
+            channels.append(grpc.insecure_channel("unix:unused"))
+            while (verdict := _restarts_threads(fork)) is None:
+                pass
+            verdicts.add(verdict)
+        print(verdicts)
+    """
+    assert last_line_of(script) == verdicts

@@ -17,6 +17,7 @@ import contextlib
 import functools
 import os
 import sys
+import time
 from collections.abc import Callable, Iterator
 from types import ModuleType
 
@@ -28,6 +29,8 @@ VARIABLE = "GRPC_ENABLE_FORK_SUPPORT"
 _FIRST_CRASHING_RELEASE = (1, 80)
 # Modules that are loaded only in gunicorn, uWSGI and Celery's command.
 _PRE_FORK_SERVERS = ("gunicorn.arbiter", "uwsgi", "celery.bin.worker")
+# The longest wait for a new thread of gRPC to give itself its name.
+_NAMING_S = 1.0
 _CHILDREN_CRASH = (
     "gRPC was started with its fork support before this worker, and would crash the forked child at random: start this"
     f" program with the environment variable {VARIABLE}=0"
@@ -153,16 +156,24 @@ def _refuse_fork(fork: Callable[[], int]) -> None:
 
 def _restarts_threads(fork: Callable[[], int]) -> bool | None:
     """Whether a fork replaces gRPC's threads, as it does with fork support. None if there are none to observe."""
+    import grpc
 
     def supervisors() -> set[int]:
         # Unlike the others, this thread lasts as long as any channel.
         return {thread for thread, name in system.thread_names() if name == b"lifeguard"}
 
-    if not (before := supervisors()):
+    if not supervisors():
         return None
-    if not (child := fork()):
-        os._exit(0)
-    # The application may reap its children in a signal handler.
-    with contextlib.suppress(ChildProcessError):
-        os.waitpid(child, 0)
-    return before.isdisjoint(supervisors())
+    # Without a channel of the trial's own, the thread could end because the last other channel has just closed.
+    with grpc.insecure_channel("unix:unused"):
+        # A thread that has just started has no name yet.
+        before = {thread for thread, _ in system.thread_names()}
+        if not (child := fork()):
+            os._exit(0)
+        # The application may reap its children in a signal handler.
+        with contextlib.suppress(ChildProcessError):
+            os.waitpid(child, 0)
+        deadline_s = time.monotonic() + _NAMING_S
+        while not (after := supervisors()) and time.monotonic() < deadline_s:
+            time.sleep(0.001)
+    return before.isdisjoint(after)
