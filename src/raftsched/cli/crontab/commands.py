@@ -19,7 +19,7 @@ from raftsched.cli.crontab.rollout import Mode, Outcome, Rollout
 from raftsched.cli.crontab.users import is_user, suspected_users, user_notes
 from raftsched.cli.parsing.names import namespace_option
 from raftsched.cli.parsing.text_files import read_file
-from raftsched.cli.parsing.values import DURATION, NON_EMPTY, ZONE, Keyword, WholeNumber, local_zone_name
+from raftsched.cli.parsing.values import DURATION, NON_EMPTY, ZONE, Keyword, WholeNumber
 from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP, USAGE, Failure, exit_on_failure
 from raftsched.cli.printing.progress import progress
 from raftsched.cli.printing.responses import print_response
@@ -29,8 +29,8 @@ from raftsched.model import errors
 
 # Larger than any crontab people write, small enough to read at once.
 _MAX_FILE_MIB = 1
-# The user has no default.
-_RESETTABLE = [option for option in OPTION_NAMES.values() if option != "user"]
+# The user and the time zone have no default.
+_RESETTABLE = [option for option in OPTION_NAMES.values() if option not in ("user", "tz")]
 
 
 @click.group("crontab", epilog=EXIT_CODES_HELP)
@@ -63,7 +63,7 @@ def crontab() -> None:
     "--tz",
     type=ZONE,
     metavar="ZONE",
-    help="Time zone of lines without CRON_TZ.  [default: this machine's]",
+    help="Time zone of lines without CRON_TZ: that of the crontab's host. A first import needs it.",
 )
 @click.option(
     "--dialect",
@@ -161,8 +161,8 @@ def import_crontab(
     \b
     Examples:
       raftsched crontab import --dry-run /etc/cron.d/php
-      raftsched crontab import /etc/crontab --queue db1 --sync --write db1.yaml
-      crontab -l | raftsched crontab import - --user "$USER" --source "$USER" --queue db1 --sync
+      raftsched crontab import /etc/crontab --queue db1 --tz UTC --sync --write db1.yaml
+      crontab -l | raftsched crontab import - --user "$USER" --source "$USER" --queue db1 --tz UTC --sync
     """
     mode = Mode(sync=sync or plan, dry_run=plan, move_from=move_from or "", requires_host=require_host)
     with exit_on_failure(as_json=connection.as_json):
@@ -177,7 +177,8 @@ def import_crontab(
         options = ImportOptions(
             source=source or default_source(file),
             queue=queue or "default",
-            time_zone=tz.key if tz else local_zone_name(),
+            # Only a dry run uses this zone if neither --tz nor an earlier import gives one.
+            time_zone=tz.key if tz else "UTC",
             user=user,
             overlap=OverlapPolicy((overlap or "skip").upper()),
             max_attempts=max_attempts or 1,
@@ -276,16 +277,19 @@ def _refuse_if_user_column(entries: Sequence[Entry], *, has_user: bool) -> None:
 
 
 def _check(plan: ImportPlan, mode: Mode, *, is_written: bool) -> None:
-    _check_users(plan)
+    _check_required(plan)
     if is_written:
         _check_names(plan, mode)
 
 
-def _check_users(plan: ImportPlan) -> None:
-    """Refuses jobs without a user, which would run as the worker's user. That is usually root."""
+def _check_required(plan: ImportPlan) -> None:
+    """Refuses jobs without a user, which would usually run as root, or without the time zone of their host."""
     if lines := [one.line.entry.line for one in plan.planned if not one.line.traits.user]:
         advice = "give --user with the crontab's owner; if the lines have a user column, give --system"
         raise Failure(f"no user is named to run line {lines[0]}", exit_code=USAGE, advice=advice)
+    if plan.lacks_time_zone:
+        advice = "give --tz with the host's time zone, such as UTC or Europe/Berlin"
+        raise Failure("a first import needs the time zone in which cron runs the lines", exit_code=USAGE, advice=advice)
 
 
 def _check_names(plan: ImportPlan, mode: Mode) -> None:
@@ -301,7 +305,7 @@ def _write(path: Path, plan: ImportPlan, namespace: str, *, is_offline: bool) ->
     """Writes the file unless a line is refused. Returns the warnings."""
     if plan.refused:
         return [Remark(0, "", f"{path} was not written, because it would lack the jobs of the refused lines")]
-    _check_users(plan)
+    _check_required(plan)
     write_plan(path, plan, namespace)
     warning = (
         f"{path} was written without asking the cluster. If this crontab has been imported before, its jobs may have "

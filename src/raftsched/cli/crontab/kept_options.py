@@ -59,6 +59,7 @@ class KeptOptions:
             for name, value in recorded.items():
                 counts[name][value] += 1
         self.common = replace(options, **{name: values.most_common(1)[0][0] for name, values in counts.items()})
+        self.lacks_time_zone = "time_zone" in self._omitted and "time_zone" not in counts
         # The kept values that differ from the defaults, as they would be typed. `of_line` adds to them.
         self._kept: dict[str, None] = {}
 

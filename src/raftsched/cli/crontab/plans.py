@@ -48,6 +48,8 @@ class ImportPlan:
     gone: list[ImportedJob] = field(default_factory=list)
     notes: list[Remark] = field(default_factory=list)
     warnings: list[Remark] = field(default_factory=list)
+    # Whether there are lines, but neither --tz nor an earlier import gives the zone. Such a plan is only shown.
+    lacks_time_zone: bool = False
 
 
 def plan_import(
@@ -66,7 +68,9 @@ def plan_import(
     """
     kept = KeptOptions(crontab, options, jobs or former)
     lines, invalid = check_lines(crontab, kept.common)
-    plan = ImportPlan(kept.common, refused=[*crontab.refused, *invalid])
+    plan = ImportPlan(
+        kept.common, refused=[*crontab.refused, *invalid], lacks_time_zone=bool(lines) and kept.lacks_time_zone
+    )
     traits = traits_of(jobs, lines)
     # A line that takes its user from its job cannot be recognized by that user.
     comparable = [replace(one, user=kept.common.user) for one in traits] if kept.keeps_user else traits

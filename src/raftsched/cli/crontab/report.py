@@ -81,6 +81,8 @@ class Report:
             print_results(self.results, dry_run=self.mode.dry_run, read={})
         click.echo(escape_controls(f"\nsource: {options.source}; queue: {options.queue}"))
         click.echo(f"time zone where no CRON_TZ is set: {options.time_zone}")
+        if self.outcome.plan.lacks_time_zone:
+            click.echo("a first import needs --tz with the time zone of the host")
         if any(line.line and not line.user for line in taken):
             click.echo("a first import needs --user for the lines without a user")
         for line in taken:

@@ -43,7 +43,8 @@ def outcomes(document: dict[str, Any]) -> dict[int, str]:
     return {line["line"]: line["outcome"] for line in document["lines"]}
 
 
-def imported(cli: CommandLine, *arguments: str, code: int = 0, user: str | None = USER) -> Any:
-    result = cli.run("--json", "crontab", "import", *([f"--user={user}"] if user else []), *arguments)
+def imported(cli: CommandLine, *arguments: str, code: int = 0, user: str | None = USER, tz: str | None = "UTC") -> Any:
+    options = [f"--{name}={value}" for name, value in (("user", user), ("tz", tz)) if value]
+    result = cli.run("--json", "crontab", "import", *options, *arguments)
     assert result.exit_code == code, (result.output, result.exception)
     return json.loads(result.stdout)

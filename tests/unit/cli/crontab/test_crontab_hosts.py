@@ -43,7 +43,7 @@ class Site:
         return [file, "--user-format", *user, "--tz=UTC", f"--queue={queue}", f"--namespace={self.client.namespace}"]
 
     def load(self, text: str, *options: str, queue: str = "db1", code: int = 0) -> Any:
-        return imported(self.cli, *self.arguments(text, queue), *options, code=code, user=None)
+        return imported(self.cli, *self.arguments(text, queue), *options, code=code, user=None, tz=None)
 
     def jobs(self) -> dict[str, Job]:
         return {job.name: job for job in self.client.list(linearizable=True) if job.state != JobState.CANCELLED}
@@ -140,11 +140,15 @@ def test_the_dialect_is_kept_until_it_is_reset(site: Site) -> None:
 def test_the_jobs_keep_their_time_zone_on_another_machine(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     def zones_after(text: str, local: str, *options: str) -> list[str]:
         monkeypatch.setenv("TZ", local)
-        imported(site.cli, *(one for one in site.arguments(text) if one != "--tz=UTC"), "--sync", *options)
+        imported(site.cli, *(one for one in site.arguments(text) if one != "--tz=UTC"), "--sync", *options, tz=None)
         return [job.time_zone for job in site.jobs().values()]
 
     berlin, tokyo, lima = "Europe/Berlin", "Asia/Tokyo", "America/Lima"
-    assert zones_after(f"@daily a\nCRON_TZ={tokyo}\n@daily b\n@daily c", berlin) == [berlin, tokyo, tokyo]
+    assert zones_after(f"@daily a\nCRON_TZ={tokyo}\n@daily b\n@daily c", lima, f"--tz={berlin}") == [
+        berlin,
+        tokyo,
+        tokyo,
+    ]
     assert zones_after("@daily a\n@daily b\n@daily new", lima) == [berlin] * 3
     assert zones_after("@daily a", lima, f"--tz={lima}") == [lima]
 
@@ -180,7 +184,7 @@ def test_the_time_zone_is_kept_while_every_line_is_under_cron_tz(site: Site, mon
     monkeypatch.setenv("TZ", "America/Lima")
     site.load("CRON_TZ=Asia/Tokyo\n@daily a", "--tz=Europe/Berlin")
     for text in ("CRON_TZ=Asia/Tokyo\n@hourly a", "@hourly a\n@daily b"):
-        imported(site.cli, *(one for one in site.arguments(text) if one != "--tz=UTC"), "--sync")
+        imported(site.cli, *(one for one in site.arguments(text) if one != "--tz=UTC"), "--sync", tz=None)
     assert [job.time_zone for job in site.jobs().values()] == ["Europe/Berlin"] * 2
 
 
@@ -322,7 +326,9 @@ def test_a_move_keeps_the_jobs_and_removes_their_doubles(site: Site) -> None:
 def test_an_edit_keeps_the_job_and_shows_its_plan_without_passwords(site: Site) -> None:
     site.load("0 2 * * * dump\n@daily gone\n@daily stays")
     payload = json.loads(site.jobs()["db1/dump"].payload)
-    site.client.update("db1/dump", payload=payload | {"env": payload["env"] | {"PGPASSWORD": "hunter1"}})
+    # The node searches only the beginning of a payload. An earlier release stored any password.
+    variables = payload["env"] | {"LONG": "x" * 70_000, "PGPASSWORD": "hunter1"}
+    site.client.update("db1/dump", payload=payload | {"env": variables})
     site.client.pause("db1/dump")
     before = site.jobs()
     text = "A=1\n0 3 * * * dump\n@daily stays"
@@ -444,3 +450,14 @@ def test_a_job_that_another_application_has_taken_is_not_taken_back(site: Site) 
     site.client.apply([spec], application="shop", take_over=True)
     for text in ("@daily a", "# nothing"):
         assert site.cli.failure("crontab", "import", *site.arguments(text), "--sync")[1]["reason"] == "OWNED_BY_OTHER"
+
+
+def test_a_first_import_needs_a_time_zone(site: Site) -> None:
+    arguments = [one for one in site.arguments("@daily a") if one != "--tz=UTC"]
+    file = site.directory / "jobs.yaml"
+    for options in ([], ["--sync"], ["--plan"], ["--dry-run", f"--write={file}"]):
+        code, error = site.cli.failure("crontab", "import", *arguments, *options)
+        assert (code, error["advice"]) == (2, "give --tz with the host's time zone, such as UTC or Europe/Berlin")
+    assert not file.exists()
+    assert "a first import needs --tz" in site.cli.text("crontab", "import", *arguments, "--dry-run")
+    assert outcomes(site.load("@daily a")) == {1: "registered"}

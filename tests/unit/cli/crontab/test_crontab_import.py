@@ -170,7 +170,7 @@ def test_a_running_command_finishes_after_its_line_is_edited_and_removed(cli: Co
 
 @pytest.mark.cluster
 def test_sync_cancels_all_jobs_only_for_a_non_empty_file(cli: CommandLine) -> None:
-    arguments = ("crontab", "import", "-", "--source", "eve@host", "--user", "eve")
+    arguments = ("crontab", "import", "-", "--source", "eve@host", "--user", "eve", "--tz=UTC")
     (job,) = cli.document(*arguments, given=b"0 1 * * * a\n")["lines"]
     for blank in (b"\n", b"MAILTO=ops\n"):
         code, error = cli.failure(*arguments, "--sync", given=blank)
@@ -220,7 +220,9 @@ def test_a_job_survives_an_update_that_the_cluster_refuses(cli: CommandLine, tmp
 def test_standard_input_needs_a_source(cli: CommandLine) -> None:
     code, error = cli.failure("crontab", "import", "-", given=b"0 1 * * * a\n")
     assert (code, error["message"]) == (2, "standard input has no name: give --source")
-    document = cli.document("crontab", "import", "-", "--source", "ada@host", "--user", "ada", given=b"0 1 * * * a\n")
+    document = cli.document(
+        "crontab", "import", "-", "--source", "ada@host", "--user", "ada", "--tz=UTC", given=b"0 1 * * * a\n"
+    )
     (line,) = document["lines"]
     assert document["source"] == "ada@host"
     assert line["user"] == "ada"
