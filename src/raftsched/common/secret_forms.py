@@ -1,7 +1,7 @@
 """Says what looks like a password: the names of variables and options, and the forms of well-known credentials.
 
-The crontab import refuses what it finds by these rules, and alert messages mask it. They are guesses about other
-people's secrets. A process's own secrets are known exactly, and `masking.py` masks those.
+A shell job is refused if these rules find something, and alert messages mask what they find. They are guesses about
+other people's secrets. A process's own secrets are known exactly, and `masking.py` masks those.
 """
 
 import re

@@ -21,6 +21,7 @@ from raftsched.inputs.setting_table import set_from_table
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import content_types, levels, limits
 from raftsched.model.errors import InvalidField
+from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.model.job_settings import SETTINGS, JobKind
 from raftsched.v1 import job_pb2
 
@@ -77,10 +78,11 @@ class ProfileTemplate(NamedTuple):
     # depends neither on the default nor on the level.
     hashed_middle: bytes
     hashed_tail: bytes
+    is_shell: bool
 
     def filled(self, tenant: str, concurrency_key: str) -> tuple[bytes, bytes]:
         """Returns the complete serialized profile, and what stands for it in a fingerprint. Raises InvalidField."""
-        head, middle, tail, hashed_middle, hashed_tail = self
+        head, middle, tail, hashed_middle, hashed_tail, _ = self
         head, key = head + _tenant_bytes(tenant), _key_bytes(concurrency_key)
         return b"".join((head, middle, key, tail)), b"".join((head, hashed_middle, key, hashed_tail))
 
@@ -152,7 +154,7 @@ def profile_template(settings: CommonSettings, level: int, is_frequent: bool) ->
     if level >= levels.LONG_RETRIES:
         apply_default(profile, job, is_frequent=is_frequent)
     middle, tail = canonical_between(profile, _TENANT, _KEY), canonical_between(profile, _KEY, _END)
-    return ProfileTemplate(head, middle, tail, hashed_middle, hashed_tail)
+    return ProfileTemplate(head, middle, tail, hashed_middle, hashed_tail, job.handler == SHELL_HANDLER)
 
 
 @lru_cache(maxsize=16_384)

@@ -183,7 +183,11 @@ class Comparison:
         if not (self.changes_schedule and self._schedule and self._schedule.end_ms):
             return False
         builder = CommandBuilder(self._now_ms, ctx.find_calendar, may_have_ended=True, checks_weekdays=False)
-        builder.add(self.job)
+        # Only the schedule counts here, and an update accepts a stored payload that a new job may not have.
+        job = job_pb2.Job()
+        job.CopyFrom(self.job)
+        job.ClearField("payload")
+        builder.add(job)
         return builder.finish("", "").create_jobs.schedules[0].has_ended
 
     def update(self, ctx: PlanContext) -> command_pb2.UpdateJob:

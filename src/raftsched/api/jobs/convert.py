@@ -30,6 +30,7 @@ from raftsched.inputs.settings import (
     job_settings,
     profile_template,
 )
+from raftsched.inputs.shell_payloads import refuse_passwords
 from raftsched.inputs.timing import check_catch_up_interval, is_hashed_cron
 from raftsched.inputs.weekdays import check_weekdays
 from raftsched.internal.v1 import command_pb2
@@ -213,6 +214,10 @@ class CommandBuilder:
         self._hashed_profiles += [hashed for _, hashed in filled]
         _check_texts(names, limits.NAME_MAX_LENGTH, "name")
         self._count_payloads(payloads)
+        for one in distinct.values():
+            if one.template.is_shell:
+                _check_shell_payloads(shared, payloads)
+                break
         self.names += names
         self.payloads += payloads
         self.job_keys += keys
@@ -376,6 +381,12 @@ class CommandBuilder:
             for at, value in values.items():
                 self._hashed_labels[at] += hashed[value]
         return counts
+
+
+def _check_shell_payloads(shared: Sequence[_Shared], payloads: Sequence[bytes]) -> None:
+    for payload in set(compress(payloads, (one.template.is_shell for one in shared))):
+        stop_if_abandoned()
+        refuse_passwords(payload)
 
 
 def _fingerprint(hashed: bytes, keys: Sequence[str], policies: Sequence[bytes]) -> bytes:

@@ -17,15 +17,16 @@ from raftsched.api.jobs.update import check_identity_kept, update_command
 from raftsched.api.ports import Core
 from raftsched.api.schedules.recurrence import calendars_for, has_exclusions
 from raftsched.api.schedules.tick_wait import wait_for_ticks
+from raftsched.inputs.shell_payloads import refuse_passwords
 from raftsched.inputs.validate import check_content_type, check_payload, check_request_id, check_text
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import content_types, limits
 from raftsched.model.errors import EtagMismatch, InvalidField, JobNotFound, RaftschedError
+from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.state.queries.jobs import AnyJob, JobRecord, get_job, get_listed_job, get_whole_job
 from raftsched.state.results import Triggered
 from raftsched.state.rules.requests.request_ids import was_applied
 from raftsched.store import keys
-from raftsched.store.environment import View
 from raftsched.store.jobs.schedule_records import is_saved_by_name
 from raftsched.store.records import tombstones
 from raftsched.v1 import job_pb2
@@ -144,10 +145,13 @@ class JobLifecycle:
         check_payload(request.payload)
         if request.ignore_overlap and request.refuse_overlap:
             raise InvalidField("contradicts ignore_overlap; set only one of them", field="refuse_overlap")
+        profile = await _profile_for_payload(self._gate, request, context)
+        if profile is not None and profile.handler == SHELL_HANDLER:
+            refuse_passwords(request.payload)
         trigger = command_pb2.TriggerJob(
             job=request.id,
             payload=request.payload if request.HasField("payload") else None,
-            content_type=await _trigger_content_type(self._gate, request, context),
+            content_type=_trigger_content_type(request, profile),
             is_type_stated=bool(request.content_type),
             ignore_overlap=request.ignore_overlap,
             refuse_overlap=request.refuse_overlap,
@@ -196,12 +200,22 @@ def single_job_field(field: str) -> str:
     return "job" + field.removeprefix("jobs[0]") if field.startswith("jobs[0]") else field
 
 
-async def _trigger_content_type(gate: CoreGate, request: job_pb2.TriggerJobRequest, context: RpcContext) -> str:
+async def _profile_for_payload(
+    gate: CoreGate, request: job_pb2.TriggerJobRequest, context: RpcContext
+) -> command_pb2.Profile | None:
+    """Returns the job's profile, if the job exists and the trigger supplies a payload. The job's id must be set."""
+    if not request.HasField("payload"):
+        return None
+    job = await gate.read(lambda view: get_job(view, request.id), job_pb2.ReadOptions(linearizable=True), context)
+    return None if job is None else job.profile
+
+
+def _trigger_content_type(request: job_pb2.TriggerJobRequest, profile: command_pb2.Profile | None) -> str:
     """Returns the content type for the payload that a trigger supplies, or "" to use the job's content type.
 
     A stated `content_type` always wins. An SDK may instead send `derived_content_type`, JSON or plain text, according
     to how it encoded the value. That is used only if the job's own type does not suit the payload, as with a JSON job
-    and a text that is not JSON. The request's job name must already be resolved to an id. Raises InvalidField.
+    and a text that is not JSON. Raises InvalidField.
     """
     if request.content_type:
         if not request.HasField("payload"):
@@ -211,13 +225,6 @@ async def _trigger_content_type(gate: CoreGate, request: job_pb2.TriggerJobReque
     if not (request.derived_content_type and request.HasField("payload")):
         return ""
     check_content_type(request.derived_content_type, "derived_content_type")
-
-    def read_view(view: View) -> str:
-        job = get_job(view, request.id)
-        if job is None:
-            return ""
-        return content_types.override_content_type(
-            job.profile.content_type, request.derived_content_type, request.payload
-        )
-
-    return await gate.read(read_view, job_pb2.ReadOptions(linearizable=True), context)
+    if profile is None:
+        return ""
+    return content_types.override_content_type(profile.content_type, request.derived_content_type, request.payload)

@@ -2,42 +2,28 @@
 
 The payload of `shell.run` has a fixed format. That of an HTTP worker is an opaque request body under any handler name,
 so only its content type can be compared with it.
-
-Every viewer can read a payload, so a shell command that seems to hold a password is refused, as in a crontab's import.
 """
 
 import json
 from dataclasses import replace
 from typing import Any
 
-import click
-
 from raftsched.cli.apply.outline import KeyPath
 from raftsched.cli.apply.value_types import InvalidValue, warn_at
-from raftsched.cli.crontab.passwords import PASSWORD_ADVICE, is_secret_setting, password_places
 from raftsched.cli.parsing.input_warnings import warn
-from raftsched.cli.worker.shell_payload import SHELL_HANDLER, InvalidPayload, ShellPayload, read_payload
+from raftsched.cli.worker.shell_payload import SHELL_HANDLER, InvalidPayload, read_payload
 from raftsched.client import JobSpec
 from raftsched.model.content_types import is_json, is_valid_json
 
 
 def check_payload(handler: str, payload: bytes) -> None:
-    """Warns if a shell worker could not run a payload from the command line. Refuses one with a password."""
+    """Warns if a shell worker could not run a payload from the command line."""
     if handler != SHELL_HANDLER:
         return
     try:
-        shell = read_payload(payload)
+        read_payload(payload)
     except InvalidPayload as error:
         warn(f"a shell worker cannot run this job: {error}")
-        return
-    if problem := _password_problem(shell):
-        raise click.UsageError(f"the payload {problem}")
-
-
-def _password_problem(shell: ShellPayload) -> str:
-    places = [*password_places(shell.command), *password_places(shell.stdin or "")]
-    places += [name for name, value in shell.env.items() if is_secret_setting(name, value)]
-    return f"seems to hold a password, in {' and '.join(places[:5])}. {PASSWORD_ADVICE}" if places else ""
 
 
 def warn_about_content_type(job: JobSpec, key_path: KeyPath) -> None:
@@ -69,8 +55,6 @@ def checked_shell_job(job: JobSpec, written: Any, key_path: KeyPath) -> JobSpec:
         shell = read_payload(_encoded(payload))
     except InvalidPayload as error:
         raise InvalidValue((*here, *error.keys), str(error)) from None
-    if problem := _password_problem(shell):
-        raise InvalidValue(here, problem)
     # A payload that is given as JSON text stays unchanged, unless a variable has to become a string.
     if (
         isinstance(payload, str)

@@ -9,8 +9,8 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
-from raftsched.cli.crontab.passwords import PASSWORD_ADVICE, is_secret_setting, masked_line, password_places
 from raftsched.common.saved_text import decode_text
+from raftsched.common.shell_passwords import PASSWORD_ADVICE, is_secret_setting, masked_line, password_places
 
 DIALECTS = ("debian", "cronie", "busybox")
 

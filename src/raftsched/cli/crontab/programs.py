@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from raftsched.cli.crontab.passwords import masked
+from raftsched.common.shell_passwords import masked
 
 # The program is near the beginning. The bounds keep a huge or deeply nested command cheap.
 _READ_LENGTH = 2_000

@@ -15,13 +15,13 @@ from raftsched.cli.apply.report import print_results
 from raftsched.cli.crontab.file import Remark
 from raftsched.cli.crontab.jobs import ImportedJob, next_runs
 from raftsched.cli.crontab.kept_options import NEWER_SETTINGS
-from raftsched.cli.crontab.passwords import masked, masked_line, masked_value
 from raftsched.cli.crontab.plans import PlannedJob
 from raftsched.cli.crontab.rollout import Mode, Outcome
 from raftsched.cli.parsing.values import wall_clock_ms
 from raftsched.cli.printing.output import local_time, print_table, shortened
 from raftsched.client import Ensured, EnsureOutcome, FieldDifference
 from raftsched.common.escapes import escape_controls
+from raftsched.common.shell_passwords import masked, masked_line, masked_value
 
 _SHOWN_RUNS = 3
 

@@ -8,6 +8,7 @@ import pytest
 from raftsched.api.alerts.details import Details
 from raftsched.api.alerts.redaction import Redactor
 from raftsched.api.alerts.texts import Texts
+from raftsched.api.jobs import convert
 from raftsched.client import AlertKind, Client
 from raftsched.v1.alert_pb2 import Alert, AlertDelivery
 from tests.unit.api.alerts.support import deliver
@@ -18,7 +19,9 @@ PAYLOAD = {"command": "backup", "env": {"PGPASSWORD": "correct horse", "PGPORT":
 
 
 async def fail_a_command(core: LocalCore, client: Client, error: str) -> int:
-    job = await client.create("shell.run", name="db1/backup", queue="db1", payload=PAYLOAD)
+    with pytest.MonkeyPatch.context() as earlier_release:
+        earlier_release.setattr(convert, "refuse_passwords", lambda _: None)
+        job = await client.create("shell.run", name="db1/backup", queue="db1", payload=PAYLOAD)
     core.fire()
     core.fail(core.lease(core.open_session("db1-77", ("db1",)), ("db1",)), error=error)
     core.machine.commit()

@@ -20,11 +20,11 @@ from tests.waiting import until
 
 
 def test_the_payloads_access_token_does_not_displace_the_fencing_token(cli: CommandLine) -> None:
-    payload = {"command": "echo $RAFTSCHED_TOKEN $RAFTSCHED_ACCESS_TOKEN", "env": {"RAFTSCHED_TOKEN": "own"}}
+    payload = {"command": "echo $RAFTSCHED_TOKEN $RAFTSCHED_ACCESS_TOKEN", "env": {"RAFTSCHED_TOKEN": "none"}}
     with SyncClient([cli.nodes]) as client:
         job = client.create("shell.run", queue=SHELL_QUEUE, payload=payload)
         (ended,) = until(lambda: [one for one in client.executions(job.id) if one.state == "SUCCEEDED"], "the success")
-        assert client.get_result(ended.id).decode().split() == [str(client.get_execution(ended.id).token), "own"]
+        assert client.get_result(ended.id).decode().split() == [str(client.get_execution(ended.id).token), "none"]
 
 
 async def outcome(command: str, env: dict[str, str], files: EnvFiles) -> tuple[str, str] | None:

@@ -1,4 +1,4 @@
-"""Finds what looks like a password in a crontab or a shell job, so that a command can refuse it without printing it.
+"""Finds what looks like a password in a crontab or a shell job, so that it can be refused without being printed.
 
 `secret_forms.py` says what looks like one. This module adds the syntax of crontabs and of the shell.
 """
