@@ -369,9 +369,7 @@ type CreateGrantRequest struct {
 	// With replace: the name's earlier tokens stay valid for at most this long, each with the role that it had. From 1
 	// second to 366 days.
 	Overlap *durationpb.Duration `protobuf:"bytes,6,opt,name=overlap,proto3" json:"overlap,omitempty"`
-	// Accepts a token_sha256 although that token has been revoked or replaced. Unset differs from false in one case, for
-	// clients that change a grant by revoking it and creating it again: without replace, a name gets its token back with
-	// a changed grant during the 30 seconds after the revocation.
+	// Accepts a token_sha256 although that token has been revoked or replaced.
 	Reinstate     *bool `protobuf:"varint,7,opt,name=reinstate,proto3,oneof" json:"reinstate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

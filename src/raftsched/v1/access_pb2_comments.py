@@ -39,7 +39,7 @@ COMMENTS = {
     'raftsched.v1.CreateGrantRequest.request_id': "Works like PauseJobRequest.request_id, scoped to the grant's name.",
     'raftsched.v1.CreateGrantRequest.replace': "If the name is taken, the new grant takes the old one's place in one step, and the old token is revoked. To replace the caller's own token, set token_sha256 or overlap too: otherwise a lost response loses the only valid token.",
     'raftsched.v1.CreateGrantRequest.overlap': "With replace: the name's earlier tokens stay valid for at most this long, each with the role that it had. From 1 second to 366 days.",
-    'raftsched.v1.CreateGrantRequest.reinstate': 'Accepts a token_sha256 although that token has been revoked or replaced. Unset differs from false in one case, for clients that change a grant by revoking it and creating it again: without replace, a name gets its token back with a changed grant during the 30 seconds after the revocation.',
+    'raftsched.v1.CreateGrantRequest.reinstate': 'Accepts a token_sha256 although that token has been revoked or replaced.',
     'raftsched.v1.CreateGrantResponse.token': 'The token that the node generated. It is returned only once, so it is empty in the response to a repeated request.',
     'raftsched.v1.ListGrantsRequest.namespace': 'Empty: all grants.',
     'raftsched.v1.RevokeGrantRequest.namespace': 'If set, the grant is revoked only if it belongs to this namespace.',
