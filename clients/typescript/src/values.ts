@@ -85,6 +85,7 @@ function changedPart(value: unknown): string | undefined {
     if (type !== "Object") return ` is of the type ${type}`;
     if (!names.length && hasMethods(value)) return ` is a ${value.constructor.name} without public fields`;
   }
+  if (hasPrivateFields(Object.getPrototypeOf(value))) return ` is a ${value.constructor.name} with private fields`;
   for (const name of names) {
     const changed = changedPart((value as Record<string, unknown>)[name]);
     if (changed) return `.${name}${changed}`;
@@ -98,6 +99,21 @@ function hasMethods(value: object): boolean {
   // A plain object's prototype has none of its own, in any realm.
   if (!prototype || !Object.getPrototypeOf(prototype)) return false;
   return Object.getOwnPropertyNames(prototype).some((name) => name !== "constructor");
+}
+
+/** A use of a private field, also as TypeScript and esbuild compile it for older engines. A method's call is none. */
+const PRIVATE_FIELD = /\bthis\.#[\w$]+(?![\w$(])|(?:__classPrivateFieldGet\)?\(this, \w+, "f"|__privateGet\(this)/;
+const privateByPrototype = new WeakMap<object, boolean>();
+
+/** Whether a class or one of its bases has private fields. Only their source tells. */
+function hasPrivateFields(prototype: object | null): boolean {
+  if (!prototype || prototype === Object.prototype) return false;
+  let has = privateByPrototype.get(prototype);
+  if (has === undefined) {
+    has = PRIVATE_FIELD.test(String(prototype.constructor)) || hasPrivateFields(Object.getPrototypeOf(prototype));
+    privateByPrototype.set(prototype, has);
+  }
+  return has;
 }
 
 /** Encodes a handler's result. Throws a PermanentError if the result is not JSON or is too large. */
