@@ -51,10 +51,32 @@ function checked(admit: AdmitSend, name: string | symbol, given: unknown[], send
     (refusal) => {
       // The worker reports what has ended the run, so a send that nobody awaits must not end the process.
       sending.catch(() => {});
+      excuse(refusal);
       throw refusal;
     },
   );
   return sending;
+}
+
+/** The refusals of this turn of the event loop. `onUnhandled` listens only while there are any. */
+const refusals = new Set<unknown>();
+
+/** Keeps a refusal from ending the process through an async function that nobody awaits, such as a listener. */
+function excuse(refusal: unknown): void {
+  if (!refusals.size) {
+    const others: unknown[] = [];
+    const onUnhandled = (reason: unknown) => {
+      if (!refusals.has(reason) && process.listenerCount("unhandledRejection") === 1) others.push(reason);
+    };
+    process.on("unhandledRejection", onUnhandled);
+    setImmediate(() => {
+      process.off("unhandledRejection", onUnhandled);
+      refusals.clear();
+      // Node.js now treats these as it would have without the listener.
+      for (const reason of others) void Promise.reject(reason);
+    });
+  }
+  refusals.add(refusal);
 }
 
 function admitted(send: Send): Promise<unknown> {
