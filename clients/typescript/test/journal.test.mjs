@@ -1,6 +1,7 @@
 /** Tests of the comparison with the journal, and of steps in the test harness. */
 
 import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
 import { test } from "node:test";
 import { setTimeout as delay, setImmediate as nextTurn } from "node:timers/promises";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
@@ -320,8 +321,18 @@ test("a value that JSON would change is refused, with its path", async () => {
     }
   }
   await assert.rejects(returning(new Money()), /value\.rows\[0\] is a Money without public fields/);
+  class Price extends Money {
+    currency = "EUR";
+  }
+  await assert.rejects(returning(new Price()), /value\.rows\[0\] is a Price with private fields/);
   class Row {
     id = 1;
+    #twice() {
+      return 2 * this.id;
+    }
+    label() {
+      return `#row ${this.#twice()}`;
+    }
   }
   const kept = [new Row(), {}, null, new Date(0), Uint8Array.of(1), Object.assign(new Map(), { toJSON: () => 2 })];
   assert.deepEqual(await returning(kept), { rows: [[{ id: 1 }, {}, null, "1970-01-01T00:00:00.000Z", "AQ==", 2]] });
@@ -367,4 +378,50 @@ test("a stopped run records no error, and begins no step", async () => {
     journal.map(({ outcome }) => outcome),
     [JournalOutcome.PENDING],
   );
+});
+
+test("a remembered error keeps its listed class, or the flow fails before it takes another branch", async () => {
+  const named = (name) => Object.defineProperty(class extends PermanentError {}, "name", { value: name });
+  const pay = (errors, Thrown) => async (x) => {
+    const error = await x.step("card", () => Promise.reject(new Thrown()), { errors }).catch((error) => error);
+    await x.sleep(1);
+    return errors.findIndex((one) => error instanceof one);
+  };
+  for (const [before, after, expected] of [
+    [["Declined"], ["Expired", "Declined"], 1],
+    [["e", "t"], ["e", "t", "n"], 0],
+    [["e"], ["t"]],
+    [
+      ["e", "t"],
+      ["t", "e"],
+    ],
+    [["Declined"], ["e"]],
+  ]) {
+    const [{ run }, errors] = [execution(), before.map(named)];
+    assert.equal(await run(pay(errors, errors[0])), 0);
+    const later = run(pay(after.map(named)));
+    if (expected === undefined) await assert.rejects(later, JournalMismatch);
+    else assert.equal(await later, expected);
+  }
+  // A minifier gives the classes of different modules the same name.
+  const twins = ["e", "e"].map(named);
+  assert.equal(await execution().run(pay(twins, twins[1])), 1);
+  assert.equal(await execution().run(pay([twins[0]], twins[1])), -1);
+});
+
+test("a refused send in a listener that nobody awaits does not end the process, unlike other rejections", () => {
+  const program = (other) => `
+    import { Client } from "raftsched";
+    import { execution } from "./test/flows.mjs";
+    const [{ run }, client] = [execution(), new Client()];
+    const listener = async () => { try { await client.create("mail"); } finally { ${other} } };
+    await run((x) => x.sleep(1));
+    const error = await run((x) => void listener() ?? x.sleep(1)).catch((error) => error);
+    client.close();
+    setTimeout(() => console.log(error.message), 1);`;
+  const options = { cwd: new URL("..", import.meta.url), encoding: "utf8" };
+  const start = (other) => spawnSync(process.execPath, ["--input-type=module", "-e", program(other)], options);
+  assert.match(start("").stdout, /sends "mail" outside a step/);
+  const { status, stderr } = start("Promise.reject(new RangeError());");
+  assert.deepEqual([status, /^RangeError/m.test(stderr)], [1, true]);
 });

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { setImmediate as nextTurn } from "node:timers/promises";
+import { setTimeout as delay, setImmediate as nextTurn } from "node:timers/promises";
 import { timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import { Backoff, JournalMismatch, JournalOutcome, PermanentError, RetryAfter, Snooze } from "raftsched";
 import { failureOf } from "../dist/cjs/failures.js";
@@ -422,4 +422,80 @@ test("a test gets the handler's own error, and the log says why it is final", as
   await assert.rejects(run(code), new RangeError("down 10"));
   assert.match(lines.join(), /RangeError: down 10 \(the error of the step "card" is final/);
   assert.match(lines[0], /try 1 of 10 .* If the handler expects RangeError, list it in retry.nonRetryableErrors/);
+});
+
+test("a compensation follows the further steps of the branches that were left behind, in any run", async () => {
+  const inBranch = async (saga) => (await Promise.allSettled([saga()]))[0].value;
+  const untraceable = (branch) => new Promise((done, fail) => branch.then((value) => done(value), fail));
+  for (const [around, wrap] of [
+    [(saga) => saga(), (branch) => branch],
+    [inBranch, (branch) => branch],
+    [(saga) => saga(), untraceable],
+  ]) {
+    const [journal, effects] = [[], []];
+    const code = (x) => {
+      const step = (name, ms = 0) => x.step(name, () => delay(ms).then(() => effects.push(name)));
+      const branch = async () => [await step("a", 20), await step("b", 20), await step("c", 20)];
+      return around(async () => {
+        try {
+          await Promise.all([wrap(branch()), x.step("car", down(1), { maxAttempts: 1 })]);
+        } catch {
+          return await step("undo");
+        }
+      });
+    };
+    for (const _ of ["first run", "later run"]) {
+      assert.deepEqual([await report(code, { journal }), effects], [4, ["a", "b", "c", "undo"]]);
+    }
+  }
+});
+
+test("a branch that comes to a step after the compensation has begun fails the flow", async () => {
+  const [effects, undoing, late] = [[], gate(), gate()];
+  const { error, permanent } = await report(async (x) => {
+    async function branch() {
+      await undoing;
+      await x.step("book", () => effects.push("book")).finally(late.open);
+    }
+    try {
+      await Promise.all([branch(), x.step("car", down(1), { maxAttempts: 1 })]);
+    } catch (error) {
+      await x.step("undo", () => undoing.open() ?? late);
+      throw error;
+    }
+  });
+  assert.deepEqual([effects, permanent], [[], true]);
+  assert.match(error, /"book" could overtake a compensation/);
+});
+
+test("a step's error does not make the handler wait for a loop of steps in the background", async () => {
+  const result = await report(async (x) => {
+    let isDone = false;
+    const polling = (async () => {
+      for (let round = 0; !isDone; round++) await x.step(`poll ${round}`, () => delay(1));
+    })();
+    try {
+      await x.step("card", down(1), { maxAttempts: 1 });
+    } catch {
+      isDone = await x.step("invoice", () => true);
+    }
+    await polling;
+    return isDone;
+  });
+  assert.equal(result, true);
+});
+
+test("branches that begin after a compensation may run in the background", async () => {
+  const result = await report(async (x) => {
+    const branch = async (name) => [await x.step(`${name} 1`, () => delay(1)), await x.step(`${name} 2`, () => name)];
+    try {
+      await Promise.all([x.step("car", down(1), { maxAttempts: 1 })]);
+    } catch {
+      await x.step("undo", () => {});
+    }
+    const [slow, background] = [gate(), Promise.all([branch("a").finally(() => slow.open())])];
+    await slow;
+    return (await background)[0][1];
+  });
+  assert.equal(result, "a");
 });

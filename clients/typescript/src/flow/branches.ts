@@ -10,16 +10,26 @@ export async function awaitRaftschedHandler<T>(running: Promise<T>): Promise<T> 
   return await running;
 }
 
-/** Returns false if the engine cannot tell, as for a callback of a timer. */
-export function isHandlersOwnCall(): boolean {
-  const frames = asyncStack();
-  const end = frames.findIndex((frame) => frame.getFunctionName() === awaitRaftschedHandler.name);
-  return end >= 0 && frames.slice(0, end).every((frame) => typeof frame.getPromiseIndex?.() !== "number");
+/** Who awaits the running code. */
+export interface Awaiters {
+  /** Whether the handler does. False if the engine cannot tell, as for a callback of a timer or a queue. */
+  reachesHandler: boolean;
+  isHandlersOwn: boolean;
+  /** Whether an error of this code is on its way to a `Promise.all`, which would leave its other promises behind. */
+  isInPromiseAll: boolean;
+  /** Whether nothing awaits that `Promise.all`, as after it has rejected. */
+  isAbandoned: boolean;
 }
 
-/** Whether an error that the caller throws is on its way to a `Promise.all`, which would leave its other promises behind. */
-export function isInPromiseAll(): boolean {
-  return asyncStack().some((frame) => frame.isPromiseAll?.());
+export function awaiters(): Awaiters {
+  const frames = asyncStack();
+  const end = frames.findIndex((frame) => frame.getFunctionName() === awaitRaftschedHandler.name);
+  return {
+    reachesHandler: end >= 0,
+    isHandlersOwn: end >= 0 && frames.slice(0, end).every((frame) => typeof frame.getPromiseIndex?.() !== "number"),
+    isInPromiseAll: frames.some((frame) => frame.isPromiseAll?.()),
+    isAbandoned: end < 0 && !!frames.at(-1)?.isPromiseAll?.(),
+  };
 }
 
 function asyncStack(): NodeJS.CallSite[] {

@@ -1,7 +1,7 @@
 /** Stores what a step has thrown, and rebuilds it (rule J3). JavaScript cannot find a class by its name. */
 
 import { inspect } from "node:util";
-import { failureOf, isError, type RetryRules, rebuiltErrors } from "../failures.js";
+import { failureOf, isError, JournalMismatch, type RetryRules, rebuiltErrors } from "../failures.js";
 import type { StepError } from "../gen/raftsched/v1/child_pb.js";
 import { mask } from "../masking.js";
 import { parseIfJson } from "../values.js";
@@ -18,6 +18,8 @@ const LIMITS = [
 ];
 /** The properties in which errors carry credentials, above all those of HTTP clients. */
 const SECRET = /^(auth|config|headers|options|req|request)$|(authorization|cookies?|password|secret|token|api.?key)$/i;
+/** A name up to this length may be a minifier's, which another class or the next build can have too. */
+const LONGEST_MINIFIED = 3;
 
 export type ErrorClass = abstract new (...parameters: never[]) => Error;
 export type StoredError = Pick<StepError, "message" | "errorClass" | "details">;
@@ -36,6 +38,8 @@ interface Details {
   /** The name of the constructor, and the error's `name`. Both are unset if the value is no error. */
   className?: string;
   name?: string;
+  /** The position and name of the error's class among the step's `errors`, or null. Stored errors may lack it. */
+  listed?: [number, string] | null;
   /** Unset at the top, where StepError has it. */
   message?: string;
   /** An error's properties, or else the thrown value itself. */
@@ -66,13 +70,13 @@ export function withVerdict({ errorClass, message, details }: StoredError, verdi
   return { errorClass, message, details: Buffer.from(merged) };
 }
 
-export function storeError(thrown: unknown, verdict: Verdict = {}): StoredError {
+export function storeError(thrown: unknown, verdict: Verdict = {}, listed: readonly ErrorClass[] = []): StoredError {
   const { errorClass = "Error", error } = failureOf(thrown);
   const stored = (message: string, details = "") =>
     withVerdict({ errorClass, message, details: Buffer.from(details) }, verdict);
   try {
     for (const limits of LIMITS) {
-      const details = JSON.stringify({ $error: detailsOf(thrown, limits, []) });
+      const details = JSON.stringify({ $error: detailsOf(thrown, limits, listed, []) });
       if (Buffer.byteLength(details) <= MAX_DETAILS_BYTES) return stored(messageOf(thrown), details);
     }
     return stored(messageOf(thrown));
@@ -82,8 +86,8 @@ export function storeError(thrown: unknown, verdict: Verdict = {}): StoredError 
   }
 }
 
-/** The result depends only on the arguments, so that it is the same in every process. */
-export function rebuildError(stored: StoredError, listed: readonly ErrorClass[]): Error {
+/** The result depends only on the arguments, so that it is the same in every process. May throw a JournalMismatch. */
+export function rebuildError(stored: StoredError, listed: readonly ErrorClass[], step: string): Error {
   const { errorClass, message } = stored;
   // The SDK of another language writes other details.
   const details = (parseIfJson(stored.details) as { $error?: Details } | undefined)?.$error ?? {
@@ -94,7 +98,7 @@ export function rebuildError(stored: StoredError, listed: readonly ErrorClass[])
   return errorOf({ ...details, message });
 
   function errorOf(details: Details): Error {
-    const prototype = prototypeOf(details, listed);
+    const prototype = prototypeOf(details, listed, step);
     const name = (prototype && details.name) ?? details.rules.errorClass;
     // No constructor of the application is called, because its parameters are unknown.
     const error = prototype === DOMException.prototype ? new DOMException(details.message, name) : new Error();
@@ -119,17 +123,42 @@ export function rebuildError(stored: StoredError, listed: readonly ErrorClass[])
 }
 
 /** Returns that of the most specific listed class. */
-function prototypeOf({ rules, className }: Details, listed: readonly ErrorClass[]): object | undefined {
-  const names = [className, rules.errorClass, ...rules.errorBases];
-  return names.flatMap((name) => listed.filter((one) => one.name === name))[0]?.prototype;
+function prototypeOf(details: Details, listed: readonly ErrorClass[], step: string): object | undefined {
+  const { rules, className, listed: original } = details;
+  const [position, originalName] = original ?? [-1];
+  const known = listed.filter(({ name }, at) =>
+    original === undefined || name.length > LONGEST_MINIFIED ? true : at === position && name === originalName,
+  );
+  if (original && !known.some(({ name }) => name === originalName)) {
+    throw new JournalMismatch(
+      `the step "${step}" has thrown an error of the class "${originalName}", which is no longer errors[${position}]: ` +
+        "list it there again, and let a minifier keep the names of classes",
+    );
+  }
+  // The bases are limited in number, so they may lack the original's name.
+  const names = [className, rules.errorClass, ...rules.errorBases, originalName];
+  return names.flatMap((name) => known.filter((one) => one.name === name))[0]?.prototype;
 }
 
-function detailsOf(thrown: unknown, limits: (typeof LIMITS)[number], parents: unknown[]): Details {
+function listedClassOf(error: Error, listed: readonly ErrorClass[]): Details["listed"] {
+  for (let kind = Object.getPrototypeOf(error); kind; kind = Object.getPrototypeOf(kind)) {
+    for (const [position, one] of listed.entries()) if (one.prototype === kind) return [position, one.name];
+  }
+  return null;
+}
+
+function detailsOf(
+  thrown: unknown,
+  limits: (typeof LIMITS)[number],
+  listed: readonly ErrorClass[],
+  parents: unknown[],
+): Details {
   const { errorClass, errorBases, permanent, retryAfterMs } = failureOf(thrown);
   const rules = { errorClass, errorBases, permanent, retryAfterMs };
   if (!isError(thrown)) return { rules, properties: jsonPartOf(thrown, parents) };
   const { name: _name, message: _message, stack: _stack, ...properties } = propertiesOf(thrown, parents);
-  return { rules, className: thrown.constructor.name, name: mask(String(thrown.name)), properties };
+  const names = { className: thrown.constructor.name, name: mask(String(thrown.name)) };
+  return { rules, ...names, listed: listedClassOf(thrown, listed), properties };
 
   function propertiesOf(object: object, parents: unknown[]) {
     const kept = Object.entries(Object.getOwnPropertyDescriptors(object)).filter(
@@ -141,7 +170,7 @@ function detailsOf(thrown: unknown, limits: (typeof LIMITS)[number], parents: un
   function jsonPartOf(value: unknown, parents: unknown[]): unknown {
     if (parents.length > limits.depth || parents.includes(value)) return undefined;
     if (value === null || typeof value === "number" || typeof value === "boolean") return value;
-    if (isError(value)) return { $error: { ...detailsOf(value, limits, parents), message: messageOf(value) } };
+    if (isError(value)) return { $error: { ...detailsOf(value, limits, listed, parents), message: messageOf(value) } };
     if (isPlain(value)) return propertiesOf(value, parents);
     if (!(typeof value === "string" || Array.isArray(value)) || value.length > limits.length) return undefined;
     return typeof value === "string" ? mask(value) : value.map((part) => jsonPartOf(part, [...parents, value]));

@@ -1,5 +1,6 @@
 /** Runs the steps of one run, or answers them from the journal, by rules J3 to J6, J14, J16, J19 and J20. */
 
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { isUint8Array } from "node:util/types";
 import { timestampMs } from "@bufbuild/protobuf/wkt";
 import { status } from "@grpc/grpc-js";
@@ -8,7 +9,7 @@ import { type JournalEntry, JournalEntryType, JournalOutcome } from "../gen/raft
 import { ResultEncoding } from "../gen/raftsched/v1/execution_pb.js";
 import type { RetryOptions } from "../job-options.js";
 import { type Decoder, decodeStored, encodeResult, json, MAX_STEP_BYTES } from "../values.js";
-import { isHandlersOwnCall, isInPromiseAll } from "./branches.js";
+import { type Awaiters, awaiters } from "./branches.js";
 import { isSettled, SLEEP_SIGNAL } from "./journal.js";
 import { scopeIn, within } from "./nesting.js";
 import type { Overlap } from "./overlaps.js";
@@ -29,8 +30,8 @@ export interface StepOptions<T> extends RetryOptions {
   /** Reads the result. Default: `json()`. */
   decode?: Decoder<T>;
   /**
-   * The classes that the handler tests the step's error against with `instanceof`. They are matched by name. An
-   * instance is rebuilt from its JSON properties, without a call of its constructor.
+   * The classes that the handler tests the step's error against with `instanceof`. A later run finds them by
+   * name, or fails. An instance is rebuilt from its JSON properties, without a call of its constructor.
    */
   errors?: readonly ErrorClass[];
 }
@@ -45,6 +46,8 @@ interface Step {
   readonly work: () => unknown;
   readonly errors: readonly ErrorClass[];
   readonly overlap: Overlap;
+  /** Whether its branch was left behind, and has come to it only after the handler's next call. */
+  readonly isLate: boolean;
   /** The error of the latest try that was followed by a pause. */
   lastError?: StoredError;
   /** The pause in place that is to precede the next try. */
@@ -76,7 +79,18 @@ export class Steps {
   readonly #active = new Map<Step, Promise<unknown>>();
   /** Those of them that were in progress when another step's error reached the handler. */
   readonly #siblings = new Set<Step>();
-  /** The calls that wait for those. */
+  /**
+   * The *strays*: steps that the handler does not visibly await, and that have begun after an error in a concurrent
+   * branch. They may belong to branches that it has left behind. Unset before such an error, and after `#endStrays`.
+   */
+  #strays?: Pending;
+  #endingStrays?: Promise<void>;
+  /** Whether a step's error has gone to a `Promise.all` of the handler, and whether a call has begun since. */
+  #mayHaveAbandoned = false;
+  #mayHaveCompensated = false;
+  /** Set after that while the code that awaits a step reacts to its outcome. Such code was not left behind. */
+  #isReacting = false;
+  /** The calls that wait for siblings or strays. */
   readonly #held = new Pending();
   /** The steps whose pauses in place a later run could continue, each with the end of its pause. */
   readonly #pauses = new Map<Step, number>();
@@ -89,18 +103,47 @@ export class Steps {
    * Call this before each call of the handler, which may be a compensation (rule J19). If a step's error has reached
    * the handler, the returned promise resolves when the steps that were then in progress have ended. They give up only
    * for the handler's own call after a rejected `Promise.all`. Otherwise the handler may still want their results.
+   * A call that the handler awaits also follows the strays.
    */
-  endSiblings(): Promise<void> | undefined {
-    if (!this.#siblings.size || scopeIn(this.run)) return undefined;
-    if (isHandlersOwnCall()) {
+  endSiblings(caller = this.#caller()): Promise<void> | undefined {
+    if (!caller || scopeIn(this.run)) return undefined;
+    if (caller.isHandlersOwn) {
       for (const step of this.#siblings) {
         if (!step.isLeftBehind) continue;
         step.givesUp = true;
         step.wake?.abort();
       }
     }
-    const ending = Promise.allSettled([...this.#siblings].map((step) => this.#active.get(step)));
-    return this.#held.add(ending).then(() => this.run.admit());
+    if (caller.reachesHandler && this.#strays) this.#endingStrays ??= this.#endStrays(this.#strays);
+    const ending = (caller.reachesHandler && this.#endingStrays) || (this.#siblings.size && this.#siblingsEnded());
+    return ending ? this.#held.add(ending).then(() => this.run.admit()) : undefined;
+  }
+
+  /** A stack trace is slow, so it is taken only after a step's error. */
+  #caller(): Awaiters | undefined {
+    return this.#siblings.size || this.#strays || this.#mayHaveAbandoned ? awaiters() : undefined;
+  }
+
+  #siblingsEnded(): Promise<unknown> {
+    return Promise.allSettled([...this.#siblings].map((step) => this.#active.get(step)));
+  }
+
+  async #endStrays(strays: Pending): Promise<void> {
+    do {
+      await Promise.all([this.#siblingsEnded(), strays.ended()]);
+      // Meanwhile, their branches call their next steps.
+      await nextTurn();
+    } while (this.#siblings.size || strays.size);
+    this.#strays = this.#endingStrays = undefined;
+    this.#mayHaveCompensated = this.#mayHaveAbandoned;
+  }
+
+  /** Call this while a step's error is on its way to the code that awaits the step. */
+  #onErrorHandedOver(): void {
+    const { reachesHandler, isHandlersOwn, isInPromiseAll } = awaiters();
+    if (isInPromiseAll) for (const step of this.#siblings) step.isLeftBehind = true;
+    if (!isHandlersOwn) this.#strays ??= new Pending();
+    this.#mayHaveAbandoned ||= isInPromiseAll && reachesHandler;
   }
 
   async call<T>(name: string, work: () => unknown, options: StepOptions<T>): Promise<T> {
@@ -114,24 +157,30 @@ export class Steps {
     }
     run.admit();
     const policy = this.#policyOf(options);
-    const ending = this.endSiblings();
+    const caller = this.#caller();
+    const isLate = this.#mayHaveCompensated && !this.#isReacting && !!caller?.isAbandoned;
+    const ending = this.endSiblings(caller);
     if (ending) await ending;
     const calling = this.called.add(
       run.overlaps.during("step", name, (overlap) => {
         run.unhandled.onCall();
         const repeat = this.#repeats.get(name) ?? 0;
-        const step = { name, repeat, policy, tries: new Tries(), work, errors: errors ?? [], overlap };
+        const step = { name, repeat, policy, tries: new Tries(), work, errors: errors ?? [], overlap, isLate };
         const outcome = this.#outcomeOf(step);
         this.#active.set(step, outcome);
         return outcome;
       }),
     );
+    if (!caller?.reachesHandler) this.#strays?.add(calling);
     let result: Uint8Array;
     try {
       result = await calling;
     } catch (error) {
-      if (this.#siblings.size && isInPromiseAll()) for (const step of this.#siblings) step.isLeftBehind = true;
+      if (!run.ended) this.#onErrorHandedOver();
       throw error;
+    } finally {
+      this.#isReacting = this.#mayHaveCompensated;
+      if (this.#isReacting) process.nextTick(() => (this.#isReacting = false));
     }
     run.unhandled.supersede({ type: JournalEntryType.STEP, name });
     try {
@@ -257,7 +306,12 @@ export class Steps {
   /** Returns the error that the handler is about to get. */
   #errorFor(step: Step, stored: StoredError, concurrent: boolean, isRemembered: boolean): Error {
     const { name, repeat, errors, policy } = step;
-    const error = rebuildError(stored, errors);
+    let error: Error;
+    try {
+      error = rebuildError(stored, errors, name);
+    } catch (mismatch) {
+      throw this.run.end(mismatch);
+    }
     const { isLastTry } = verdictOf(stored);
     const isExhausted = isLastTry && !!policy && isRetried(failureOf(error), policy);
     this.#repeats.set(name, repeat + 1);
@@ -269,6 +323,10 @@ export class Steps {
   async #begin(step: Step, entry?: JournalEntry): Promise<Uint8Array | "retried"> {
     const { run } = this;
     const { signal } = run.settings.execution;
+    if (step.isLate) {
+      const problem = `the step "${step.name}" could overtake a compensation, because its Promise.all is not awaited`;
+      throw run.end(new PermanentError(`${problem}: await Promise.allSettled before the handler's next call`));
+    }
     if (step.pauseMs !== undefined) await this.#pauseInPlace(step, step.pauseMs, run.settings.hasDetailedJournals);
     step.pauseMs = undefined;
     if (signal.aborted) throw run.end(signal.reason);
@@ -320,14 +378,14 @@ export class Steps {
     const isSpared = (isClaimSpared && !settings.execution.job.atMostOnceGraceMs) || undefined;
     const pauseMs = policy && !step.givesUp ? tries.pauseMsAfter(failure, policy, isSpared) : undefined;
     if (!policy || pauseMs === undefined) {
-      const error = await this.#fail(step, storeError(thrown, { isLastTry: policy && true }));
+      const error = await this.#fail(step, storeError(thrown, { isLastTry: policy && true }, step.errors));
       if (isError(thrown)) error.stack = thrown.stack;
       throw error;
     }
     tries.add(pauseMs, isSpared);
     const which = isSpared ? "a try under an open circuit" : `try ${tries.used} of ${policy.maxAttempts}`;
     settings.onRetry(`${which} of the step "${step.name}" has failed, and the next follows in ${pauseMs} ms`, failure);
-    step.lastError = storeError(thrown, { pauseMs, isSpared });
+    step.lastError = storeError(thrown, { pauseMs, isSpared }, step.errors);
     const isInPlace = this.#pausesInPlace(step);
     if (isInPlace) step.pauseMs = pauseMs;
     // The readers of a journal without details expect a sleep after each recorded try.
