@@ -9,6 +9,7 @@ import (
 	"math/big"
 	"reflect"
 	"strconv"
+	"time"
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/proto"
@@ -17,6 +18,8 @@ import (
 // A float64 holds every integer with fewer digits exactly.
 const inexactDigits = 16
 
+var timeType = reflect.TypeFor[time.Time]()
+
 var selfEncoding = []reflect.Type{reflect.TypeFor[json.Marshaler](), reflect.TypeFor[encoding.TextMarshaler]()}
 
 // checkKept refuses a value that encoding/json writes without an error, but not as it is. It must have no cycle.
@@ -24,6 +27,9 @@ func checkKept(value reflect.Value) error {
 	return walk(value, func(value reflect.Value) error {
 		if value.Kind() == reflect.String && !utf8.ValidString(value.String()) {
 			return errors.New("a string is not UTF-8; use []byte")
+		}
+		if value.Type() == timeType {
+			return checkZone(value.Interface().(time.Time))
 		}
 		// The unexported fields of a protobuf message are caches.
 		if value.Kind() != reflect.Struct || reflect.PointerTo(value.Type()).Implements(reflect.TypeFor[proto.Message]()) {
@@ -36,6 +42,20 @@ func checkKept(value reflect.Value) error {
 		}
 		return nil
 	})
+}
+
+// checkZone refuses a time whose zone changes its offset. JSON has only the offset, so AddDate would then miss the change.
+// The local zone passes, because time.Now has it, and encoding/json restores it.
+func checkZone(at time.Time) error {
+	if zone := at.Location(); zone != time.UTC && zone != time.Local {
+		_, offset := at.Zone()
+		for months := 1; months < 12; months++ {
+			if _, later := at.AddDate(0, months, 0).Zone(); later != offset {
+				return fmt.Errorf("a time would lose its zone %s; use UTC(), and pass the zone's name if it matters", zone)
+			}
+		}
+	}
+	return nil
 }
 
 // checkIntegers refuses a decoded value in which an `any` has rounded an integer to a float64.
@@ -96,9 +116,10 @@ func isRounded(number string) bool {
 	return accuracy != big.Exact && (integer.BitLen() <= 64 || strconv.FormatFloat(rounded, 'f', -1, 64) != number)
 }
 
-// walk visits a value and all that encoding/json writes of it, except for types that encode themselves.
+// walk visits a value and all that encoding/json writes of it, except for types that encode themselves. It does
+// visit a time.Time, which has no exported fields.
 func walk(value reflect.Value, visit func(reflect.Value) error) (err error) {
-	if !value.IsValid() || encodesItself(value) {
+	if !value.IsValid() || encodesItself(value) && !leadsToTime(value) {
 		return nil
 	}
 	err = visit(value)
@@ -126,6 +147,10 @@ func walk(value reflect.Value, visit func(reflect.Value) error) (err error) {
 		}
 	}
 	return err
+}
+
+func leadsToTime(value reflect.Value) bool {
+	return value.Type() == timeType || value.Kind() == reflect.Pointer && value.Type().Elem() == timeType
 }
 
 func encodesItself(value reflect.Value) bool {

@@ -2,10 +2,12 @@ package raftsched
 
 import (
 	"encoding/json"
+	"fmt"
 	"reflect"
 	"strings"
 	"testing"
 	"time"
+	_ "time/tzdata"
 
 	pb "raftsched/raftschedv1"
 )
@@ -90,6 +92,12 @@ func TestAValueThatJSONWouldChangeIsRefused(t *testing.T) {
 		equal(t, err != nil, true)
 	}
 	must(encode(tagged{hidden{Shown: 1}, 2, time.Now(), &pb.Job{Id: 1}}))
+	noon := time.Date(2027, 1, 8, 12, 0, 0, 0, must(time.LoadLocation("Europe/Berlin")))
+	for _, value := range []any{noon, &noon, tagged{At: noon}, map[string]any{"at": []time.Time{noon}}} {
+		_, err := encode(value)
+		equal(t, strings.Contains(fmt.Sprint(err), "Europe/Berlin"), true)
+	}
+	must(encode([]any{noon.UTC(), noon.Local(), noon.In(must(time.LoadLocation("Asia/Tokyo"))), (*time.Time)(nil)}))
 	_, err := decode[map[string]any](encoded{[]byte(`{"id": [9007199254740993]}`), asJSON})
 	equal(t, err != nil, true)
 	reads(t, `[9007199254740992, "9007199254740993", 0.12345678901234567, 123456789012345680000]`, asJSON,
