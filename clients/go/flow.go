@@ -259,6 +259,7 @@ func (f *flow) begin(id callID) (*call, error) {
 	if !isInner && f.mustWait(id) {
 		stop := context.AfterFunc(f.e.ctx, func() { f.locked(f.changed.Broadcast) })
 		defer stop()
+		defer time.AfterFunc(longHold, func() { f.logHeld(id) }).Stop()
 		f.held++
 		defer func() { f.held-- }()
 		for f.mustWait(id) {

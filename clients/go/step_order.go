@@ -17,6 +17,8 @@ const (
 	// An outcome waits this long for the handler to call a step that had ended earlier. The handler may never do so, as
 	// when a semaphore has admitted other steps in this run.
 	shortestPatience, longestPatience = time.Second, 30 * time.Second
+	// A call that waits this long for other steps is logged.
+	longHold = time.Minute
 )
 
 // stepOrder hands the outcomes of concurrent steps to the handler in the same order in every run (J18). The flow's lock
@@ -191,4 +193,20 @@ func (f *flow) followsOtherSteps(id callID) (mustWait bool) {
 		f.hasNewError, f.overtaken = false, max(f.overtaken, position)
 	}
 	return f.beside > 0
+}
+
+// logHeld names the steps that a call waits for (J19). Go cannot tell a slow step from one that needs the caller's lock.
+func (f *flow) logHeld(id callID) {
+	var steps []string
+	f.locked(func() {
+		for other := range f.steps {
+			if other.isBeside {
+				steps = append(steps, other.id.name)
+			}
+		}
+	})
+	if slices.Sort(steps); len(steps) > 0 {
+		f.e.client.logger.Warn("a call after a step's error still waits for other steps; it must hold no lock that they need",
+			"handler", f.e.Handler, "job", f.e.JobID, "call", cmp.Or(id.name, entryNames[id.entryType]), "steps", steps)
+	}
 }

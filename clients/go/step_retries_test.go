@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -455,5 +456,26 @@ func TestTheHandlersOwnDeadlineSpansTheTriesAndIsRefusedAroundASleep(t *testing.
 			return d.Sleep(limited, time.Hour)
 		})
 		equal(t, []any{as[*Error](err).Field, d.Failure().Permanent}, []any{"ctx", true})
+	})
+}
+
+func TestACallThatWaitsLongForOtherStepsIsLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		d, lock := &deployments{}, make(chan struct{}, 1)
+		d.attempt(t.Context(), func() error {
+			d.client.logger = slog.New(slog.NewTextHandler(&log, nil))
+			var branches sync.WaitGroup
+			lock <- struct{}{}
+			branches.Go(func() { d.step("hotel", func() error { lock <- struct{}{}; return nil }) })
+			synctest.Wait()
+			d.payOrMail(&branches, "bob", 0, failing(Permanent(errDeclined)))
+			time.Sleep(time.Hour)
+			equal(t, d.effects, []string{"hotel", "pay bob"})
+			<-lock
+			branches.Wait()
+			return nil
+		})
+		equal(t, strings.Count(log.String(), `call="mail bob" steps=[hotel]`), 1)
 	})
 }
