@@ -36,7 +36,9 @@ FIRST = 1
 
 LIVING_CIRCUITS = 9  # A parent that fails after its worker has left counts against no worker.
 REQUEST_IDS_FROM_DUE_TIME = 9  # The age of a request id that a caller has chosen counts from its one-offs' due time.
-KEYS_OF_FINDERS = 9  # A completed dedup key that no run needs any more passes to the next run that finds it.
+KEYS_OF_FINDERS = 9  # A completed dedup key also stays for each run that has found it.
+INHERITED_LIMITS = 9  # A tenant's limit that sets no concurrency, or no rate, has that of the default limit.
+CONDITIONAL_COMMANDS = 9  # A command about one job is rejected unless the job has one of the command's etags.
 LONG_RETRIES = 9  # A job that is saved gets the long retry policy by default, and the limits of its worker's task.
 REPLAYS_AFTER_RETIREMENT = 9  # The dead letters of a job that a deployment has replaced or pruned can be replayed.
 COUNTED_ITEMS = 9  # A bulk action stores which items its preview has counted, and changes no others.
