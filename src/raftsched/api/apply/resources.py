@@ -275,7 +275,8 @@ def _plan_limit(put: command_pb2.PutLimit, ctx: PlanContext) -> Plan:
     if stored is None:
         plan.result.outcome = apply_pb2.ENSURE_OUTCOME_CREATED
     else:
-        plan.result.differences.extend(differences.between(_limit_texts(LimitRow.unpack(stored)), _limit_texts(put)))
+        before = _limit_texts(LimitRow.unpack(stored).as_put())
+        plan.result.differences.extend(differences.between(before, _limit_texts(put)))
     if stored is None or plan.result.differences:
         plan.change.put_limit.CopyFrom(put)
         is_default = keys.limit(put.scope, put.name) == DEFAULT_KEY

@@ -169,13 +169,15 @@ def _full_limits(ctx: ExplainContext, profile: Profile, subject: str) -> Iterato
     limits, settings = ctx.machine.queues.limits, profile.message
     for scope, name, slot in _scopes(profile):
         row, leased = limits.find(slot) or limits.default_for(slot), limits.leased(slot)
-        owner = f"{scope} {name}" + (" (by the default limit)" if row and row.is_default else "")
+        by_default = f"{scope} {name} (by the default limit)"
         if row is not None and 0 < row.concurrency <= leased:
+            owner = by_default if row.is_default or row.inherits_concurrency else f"{scope} {name}"
             blockers, blocking = _describe_blockers(ctx, slot)
             summary = f"{subject} because the limit of the {owner} is full: {leased:,} of {row.concurrency:,}"
             remedy = "wait for one of these runs to end, or raise the limit"
             yield make_explanation("LIMIT_FULL", summary + blockers, remedy, "limit list", **blocking)
         elif row is not None and limits.configured_capacity(slot, ctx.now_ms) == 0:
+            owner = by_default if row.is_default or row.inherits_rate else f"{scope} {name}"
             summary = f"{subject} because the {owner} is limited to a rate of {row.rate / 1000:,.10g} a second"
             yield make_explanation("RATE_LIMITED", summary, "wait, or raise the rate", "limit list")
     if _lacks_key_token(ctx, profile):

@@ -173,7 +173,7 @@ def _check_name(scope: int, name: str, prefix: str) -> None:
 
 
 def _message(record: LimitRecord, open_circuits: int) -> limit_pb2.Limit:
-    row = record.row
+    row = record.row.as_put()
     return limit_pb2.Limit(
         scope=cast("limit_pb2.LimitScope", record.scope),
         name=record.name,

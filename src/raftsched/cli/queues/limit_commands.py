@@ -1,5 +1,6 @@
 """`raftsched limit`: manages the rate limits and concurrency limits of queues, tenants and handlers."""
 
+from dataclasses import replace
 from typing import Any
 
 import click
@@ -74,8 +75,8 @@ def put(
     """Create or replace the limit of a queue, tenant or handler.
 
     NAME is the name of the queue, tenant or handler. An option that you leave out is removed, and the command names it.
-    The tenant '*' is the default, which each named tenant without a limit of its own gets for itself. The handler '*'
-    sets --circuit-breaker or --ignore-streaks for every handler that has neither.
+    The tenant '*' is the default: each named tenant gets its concurrency and its rate, unless the tenant sets its own.
+    The handler '*' sets --circuit-breaker or --ignore-streaks for every handler that has neither.
 
     \b
     Examples:
@@ -102,10 +103,11 @@ def put(
             circuit_breaker=bool(circuit_breaker),
             ignore_streaks=ignore_streaks,
         )
-    default = before.get((scope, "*")) if scope == "tenant" else None
-    if (old := before.get((scope, name), default)) and (
-        removed := _removed_options(old, stored, has_burst=bool(burst), has_weight=bool(weight))
-    ):
+    old = before.get((scope, name))
+    if old is None and scope == "tenant" and (default := before.get((scope, "*"))):
+        # The tenant inherits all of the default but its weight.
+        old = replace(stored, weight=default.weight)
+    if old and (removed := _removed_options(old, stored, has_burst=bool(burst), has_weight=bool(weight))):
         click.echo(f"removed from the limit: {', '.join(removed)}", err=True)
     print_response(connection, stored, lambda: print_table(_COLUMNS, [_row(stored)], empty=""))
 

@@ -31,8 +31,8 @@ class LimitCalls(ClientPart):
 
         Args:
             scope: Whether `name` is a queue, a tenant or a handler.
-            name: The queue, tenant or handler to limit, across all namespaces. The tenant "*" is the default, which
-                each named tenant without a limit of its own gets for itself.
+            name: The queue, tenant or handler to limit, across all namespaces. The tenant "*" is the default: each
+                named tenant gets its concurrency and its rate, unless the tenant sets its own.
             concurrency: The maximum number of executions leased or running at once, up to 1,000,000. Default: no limit.
             rate_per_s: The maximum average number of executions leased per second, 0.001 to 1,000,000. Default: no
                 limit.

@@ -561,7 +561,7 @@ class Limit:
     leased: int
     # Set if the limit may not do what it seems to, and says what to do.
     warning: str = ""
-    # Whether this is the default limit, which each named tenant without a limit of its own gets for itself.
+    # Whether this is the default limit, whose concurrency and rate each named tenant gets unless it sets its own.
     is_default: bool = False
     # Whether the limit has a circuit breaker, and how many circuits that has open now.
     circuit_breaker: bool = False

@@ -28,13 +28,13 @@ const formOf = (limit) => ({
 /** @param {Api.Limit} [limit] */
 export function openLimitDialog(limit) {
   const target = { scope: limit?.scope ?? "QUEUE", name: limit?.name ?? "" };
-  const number = { type: "number", min: 1, placeholder: "No limit" };
+  const mayInherit = () => target.scope === "TENANT" && target.name !== "*";
+  const number = () => ({ type: "number", min: 1, placeholder: mayInherit() ? "As the default limit" : "No limit" });
   return openEditor({
     title: limit ? `Edit the limit on ${limit.name}` : "Set a limit",
     noun: "limit",
     load: () => latestItems("GET /api/limits", {}),
     find: (limits) => limits.find(({ scope, name }) => scope === target.scope && name === target.name),
-    // A tenant's own limit replaces the whole default.
     findDefault: (limits) => limits.find(({ scope, is_default }) => is_default && scope === target.scope),
     formOf,
     labels: LABELS,
@@ -44,10 +44,10 @@ export function openLimitDialog(limit) {
           field("Applies to", target, "scope", { choices: SCOPES }),
           field("Name", target, "name", { required: true }),
         ],
-        field(LABELS.concurrency, form, "concurrency", number),
-        field(LABELS.rate, form, "rate", { ...number, min: 0.001, step: 0.001 }),
-        form.rate && field(LABELS.burst, form, "burst", { ...number, placeholder: "Same as the rate" }),
-        target.scope === "TENANT" && field(LABELS.weight, form, "weight", { ...number, placeholder: "1" }),
+        field(LABELS.concurrency, form, "concurrency", number()),
+        field(LABELS.rate, form, "rate", { ...number(), min: 0.001, step: 0.001 }),
+        form.rate && field(LABELS.burst, form, "burst", { ...number(), placeholder: "Same as the rate" }),
+        target.scope === "TENANT" && field(LABELS.weight, form, "weight", { ...number(), placeholder: "1" }),
         field(LABELS.breaker, form, "breaker", { choices: target.scope === "HANDLER" ? HANDLER_BREAKERS : BREAKERS }),
       ),
     save: (form) =>

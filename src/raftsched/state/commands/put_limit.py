@@ -3,12 +3,15 @@
 A limit caps the concurrency or the lease rate of one queue, tenant or handler (its scope), or gives a tenant a weight.
 Rates use a token bucket. In memory a limit is identified by its slot, a number derived from its scope and interned
 name.
+
+A tenant's row has a copy of the default limit's concurrency and rate, unless it sets its own. So a lease reads only one
+row, and a change of the default rewrites up to LIMITS_MAX of them.
 """
 
 from dataclasses import replace
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, LimitStored
@@ -59,14 +62,34 @@ def apply_put_limit(context: ApplyContext, command: command_pb2.PutLimit) -> Lim
         circuit_breaker=command.circuit_breaker,
         ignore_streaks=command.ignore_streaks,
     )
+    if command.scope == limit_pb2.LIMIT_SCOPE_TENANT:
+        row = row.under(_inherited(context))
     if old is not None and _same(old, row):
         return LimitStored(old, context.limits.leased(slot))
-    # A new rate starts with a full token bucket. Changing an existing rate does not refill the bucket.
-    content = content_at(old, context.now_ms) if old is not None and old.rate else row.burst * EXECUTION
-    row = replace(row, content=min(content, row.burst * EXECUTION))
-    context.limits.put(slot, key, row)
+    context.limits.put(slot, key, row := _with_bucket(row, old, context.now_ms))
     context.limits_eased((slot, *context.circuit_rules.on_limits_changed(context)))
     return LimitStored(row, context.limits.leased(slot))
+
+
+def _with_bucket(row: limit_rows.LimitRow, old: limit_rows.LimitRow | None, now_ms: int) -> limit_rows.LimitRow:
+    """A new rate starts with a full token bucket. Changing an existing rate does not refill the bucket."""
+    content = content_at(old, now_ms) if old is not None and old.rate else row.burst * EXECUTION
+    return replace(row, content=min(content, row.burst * EXECUTION), at_ms=now_ms)
+
+
+def _inherited(context: ApplyContext) -> limit_rows.LimitRow | None:
+    return context.limits.default if context.level >= levels.INHERITED_LIMITS else None
+
+
+def pass_default_on(context: ApplyContext) -> None:
+    """Updates what the tenants with a limit inherit from the default limit."""
+    default, changed = _inherited(context), []
+    for slot, key, old in context.limits.of_tenants():
+        context.writer.allow_preemption()
+        if (row := old.under(default)) != old:
+            context.limits.put(slot, key, _with_bucket(row, old, context.now_ms))
+            changed.append(slot)
+    context.limits_eased(changed)
 
 
 def _put_default(context: ApplyContext, command: command_pb2.PutLimit, stored: bytes | None) -> LimitStored:
@@ -79,6 +102,7 @@ def _put_default(context: ApplyContext, command: command_pb2.PutLimit, stored: b
     )
     if row != context.limits.default:
         context.limits_eased(context.limits.set_default(row))
+        pass_default_on(context)
     return LimitStored(row, 0)
 
 
@@ -96,6 +120,7 @@ def apply_delete_limit(context: ApplyContext, command: command_pb2.DeleteLimit) 
 def _delete(context: ApplyContext, key: bytes, value: bytes) -> None:
     if (row := limit_rows.LimitRow.unpack(value)).is_default:
         context.limits_eased(context.limits.set_default(None))
+        pass_default_on(context)
     else:
         context.limits.delete(slot := slot_of_row(key, row))
         context.limits_eased((slot, *context.circuit_rules.on_limits_changed(context)))

@@ -13,7 +13,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, Unsettled
 from raftsched.model.retention import SizeBudget
-from raftsched.state.commands import verify
+from raftsched.state.commands import put_limit, verify
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
 from raftsched.state.rules.circuits import of_workers
@@ -84,6 +84,8 @@ def _begin_checksums(context: ApplyContext, _command: command_pb2.SetLevel) -> N
 def _begin_latest(context: ApplyContext, _command: command_pb2.SetLevel) -> None:
     of_workers.begin_level(context)
     standings.begin_level(context)
+    put_limit.pass_default_on(context)
+    context.catalog.split_lanes_by_namespace(moves_lanes=False)
 
 
 # What the rise to a level writes, besides the format. Up to the lowest level, the store is new.

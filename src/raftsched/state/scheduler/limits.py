@@ -166,6 +166,10 @@ class Limits:
         found = self._limits.get(slot)
         return found[1] if found is not None else None
 
+    def of_tenants(self) -> list[tuple[int, bytes, limit_rows.LimitRow]]:
+        """Returns the slot, key and row of each tenant's limit, in order of slot."""
+        return [(slot, *self._limits[slot]) for slot in sorted(filter(_is_of_tenant, self._limits))]
+
     def default_for(self, slot: int) -> limit_rows.LimitRow | None:
         """Returns the default limit, if it applies to this slot."""
         row = self.default

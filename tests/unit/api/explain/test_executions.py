@@ -70,7 +70,9 @@ async def test_a_rate_limit_throttles_until_it_refills(harness: Harness) -> None
     await waits(harness, job, "WORKERS_BUSY")
 
 
-async def test_the_default_limit_and_the_rate_of_a_key_are_named(harness: Harness) -> None:
+@pytest.mark.parametrize("weighted", ["acme", "globex"])
+async def test_the_default_limit_and_the_rate_of_a_key_are_named(harness: Harness, weighted: str) -> None:
+    await harness.client.put_limit(LimitScope.TENANT, weighted, weight=2)
     await harness.client.put_limit(LimitScope.TENANT, "*", rate_per_s=0.5)
     _, of_tenant = [await harness.ready(tenant="acme") for _ in range(2)]
     _, of_key = [await harness.ready(concurrency_key="db", concurrency_limit=9, concurrency_rate_per_s=1) for _ in "ab"]

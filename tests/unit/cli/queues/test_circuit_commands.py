@@ -1,6 +1,7 @@
 """`circuit close`, and how `limit put` and `limit list` treat open circuits."""
 
 import asyncio
+import json
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -80,6 +81,9 @@ async def test_put_names_what_it_removes(api: Api, owner: str, old: str, new: st
 
 
 async def test_put_names_what_a_tenant_loses_of_the_default(api: Api) -> None:
-    await run(api, "limit put tenant * --concurrency 5 --rate 10")
-    result = await run(api, "limit put tenant acme --weight 3")
-    assert result.stderr == "removed from the limit: --concurrency 5, --rate 10\n"
+    await run(api, "limit put tenant * --concurrency 5 --rate 10 --weight 2")
+    assert (await run(api, "limit put tenant acme --weight 3")).stderr == ""
+    result = await run(api, "--json limit put tenant globex --concurrency 9")
+    assert result.stderr == "removed from the limit: --weight 2\n"
+    # A limit that is read and put again must not turn what it inherits into its own.
+    assert json.loads(result.stdout)["rate_per_s"] == 0

@@ -2,12 +2,14 @@
 
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.state.commands import lease
-from raftsched.state.results import Reclaimed
+from raftsched.state.results import LimitStored, Reclaimed
 from raftsched.v1.limit_pb2 import LIMIT_SCOPE_TENANT as OF_TENANT
 from tests.unit.state.support.limits import counts, delete, put
 from tests.unit.state.support.machines import QUEUE, Node
@@ -122,7 +124,7 @@ def test_the_default_limits_each_named_tenant_without_its_own_limit(node: Node, 
         ready(node, 9, tenant=tenant, handler="none")
     first = node.lease(session, 4)
     put(node, OF_TENANT, "*", concurrency=2)
-    put(node, OF_TENANT, "own", rate_per_s=5)
+    put(node, OF_TENANT, "own", concurrency=9, rate_per_s=5)
     assert counts(node, node.lease(session)) == {"a": 1, "*": 1, "own": 5, "none": 8}
     node.ack(first.token, first.executions)
     assert counts(node, node.lease(session)) == {"a": 1, "*": 1}
@@ -130,6 +132,47 @@ def test_the_default_limits_each_named_tenant_without_its_own_limit(node: Node, 
     delete(node, OF_TENANT, "own")
     assert counts(node, node.lease(session)) == {"a": 4, "*": 4, "own": 1}
     node.check()
+
+
+@pytest.mark.parametrize("own", [{"weight": 3}, {"circuit_breaker": True}, {"rate": 100_000}])
+def test_a_tenant_that_sets_no_concurrency_follows_the_default(node: Node, session: int, own: dict[str, Any]) -> None:
+    ready(node, 20, tenant="a")
+    put(node, OF_TENANT, "*", concurrency=2)
+    node.want(LimitStored, command_pb2.PutLimit(scope=OF_TENANT, name="a", **own))
+    assert [len(node.lease(session).executions) for _ in range(2)] == [2, 0]
+    node.machine.commit()
+    node.reopen()
+    put(node, OF_TENANT, "*", concurrency=5)
+    assert [len(node.lease(session).executions) for _ in range(2)] == [3, 0]
+    delete(node, OF_TENANT, "*")
+    assert len(node.lease(session).executions) == 15
+    node.check()
+
+
+def test_a_tenant_that_sets_no_rate_follows_the_default(node: Node, session: int) -> None:
+    ready(node, 20, tenant="a")
+    put(node, OF_TENANT, "a", concurrency=10)
+    put(node, OF_TENANT, "*", concurrency=1, rate_per_s=2, burst=3)
+    assert [taken(node, session, after_ms) for after_ms in (0, 0, 1_000)] == [3, 0, 2]
+    put(node, OF_TENANT, "a", concurrency=9)
+    assert taken(node, session) == 0
+    put(node, OF_TENANT, "*", concurrency=1)
+    assert taken(node, session) == 9
+    node.check()
+
+
+def test_stored_limits_inherit_once_the_level_has_risen(tmp_path: Path) -> None:
+    node = Node(tmp_path, level=levels.INHERITED_LIMITS - 1)
+    session = node.open_session()
+    ready(node, 20, tenant="a")
+    put(node, OF_TENANT, "*", concurrency=2)
+    node.do(command_pb2.PutLimit(scope=OF_TENANT, name="a", weight=3))
+    leased = node.lease(session, 5)
+    assert len(leased.executions) == 5
+    node.ack(leased.token, leased.executions)
+    node.do(command_pb2.SetLevel(level=levels.INHERITED_LIMITS, release="2.0.0"))
+    assert taken(node, session) == 2
+    node.machine.close()
 
 
 def test_only_another_rate_or_a_delete_frees_the_tenants(node: Node, session: int) -> None:
