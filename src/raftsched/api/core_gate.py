@@ -37,6 +37,7 @@ from raftsched.model.errors import (
     ReadTimeout,
     node_converts,
 )
+from raftsched.state.commands import conditional
 from raftsched.state.results import CreatedEach, Rejected, Result
 from raftsched.state.rules.requests.added_work import adds_work, is_repeated
 from raftsched.store.environment import View
@@ -189,8 +190,12 @@ class CoreGate:
     def _attach_caller(self, commands: Sequence[command_pb2.Command], context: RpcContext) -> None:
         caller = caller_of(context)
         trace, call = trace_of(context), call_digest(context)
+        # Only the context of an HTTP request has the etags of If-Match.
+        etags = getattr(context, "etags", ())
         for command in commands:
             command.trace, command.call = trace or command.trace, call
+            if etags and command.WhichOneof("op") in conditional.OPERATIONS:
+                command.etags[:] = etags
             attach_audit(command, caller, self._core.store)
 
     async def refusals(

@@ -35,6 +35,7 @@ from raftsched.model.retention import RetentionSettings
 from raftsched.state import merging
 from raftsched.state.commands import (
     announce,
+    conditional,
     dead_letters,
     deadlines,
     family_work,
@@ -298,6 +299,8 @@ class Machine:
             apply = APPLY[name]
             if name in TIMESTAMPED and command.clock_epoch < context.rewind.epoch:
                 raise ClockUnsure("The cluster's clock was set back while the request was on its way; try again.")
+            if name in conditional.OPERATIONS and command.etags:
+                apply = partial(conditional.apply_if_unchanged, command.etags, apply)
             if recorded.action:
                 apply = partial(audit.apply_recorded, command, apply)
             if command.session:
@@ -547,7 +550,7 @@ class Machine:
     def schedules_to_replace(self, database: str, limit: int) -> list[ScheduleNeed]:
         """Returns up to `limit` schedules in use whose precomputed ticks are outdated.
 
-        Ticks are outdated if they came from a tz database release other than `database`, or from an older version of a
+        Ticks are outdated if they came from an older tz database release than `database`, or from an older version of a
         calendar.
         """
         return [self._context.ticks.need(number) for number in self._context.ticks.rules.outdated(database, limit)]

@@ -1,6 +1,6 @@
 """Calls the node's gRPC services in-process, through the same interceptor as calls from the network."""
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NoReturn
 from urllib.parse import quote
@@ -37,6 +37,8 @@ class CallContext:
     # With `demands_role`, the caller needs a role even if the cluster does not enforce roles.
     port_tokens: Mapping[bytes, Grant] = field(default_factory=dict, repr=False)
     demands_role: bool = False
+    # The etags in If-Match, of which the job must have one when the call's command is applied.
+    etags: Sequence[str] = ()
     # Receives each message of a streaming response.
     receiver: Callable[[Any], Awaitable[None]] | None = None
 

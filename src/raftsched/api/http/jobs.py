@@ -32,8 +32,8 @@ class JobCalls:
     async def require_etag(self, message: Any, job_id: int, etags: Sequence[str]) -> None:
         """Enforces If-Match: raises Problem unless the job's etag is among `etags`.
 
-        For an update, the etag is also put into the message, so that it is checked atomically with the change. Other
-        calls are checked only here, just before they run.
+        The state machine checks again, atomically with the change. An update carries the etag in its message, and any
+        other call in its context.
         """
         is_update = isinstance(message, job_pb2.UpdateJobRequest)
         current = (await self._get(job_pb2.GetJobRequest(id=job_id, read=job_pb2.ReadOptions(linearizable=True)))).etag
@@ -44,6 +44,8 @@ class JobCalls:
             raise problem_of_error(EtagMismatch())
         if is_update:
             message.etag = current if current in etags else etags[0]
+        else:
+            self._context.etags = etags
 
     async def recent_executions(self, job_id: int) -> list[execution_pb2.Execution]:
         request = execution_pb2.ListExecutionsRequest(job_id=job_id, page_size=RECENT_EXECUTIONS)

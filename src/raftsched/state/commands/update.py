@@ -5,6 +5,8 @@ job then waits for the new schedule's first later tick, so that no time runs twi
 same steps to pass a schedule from a job to its successor.
 """
 
+from collections.abc import Sequence
+
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import EtagMismatch, InvalidField, JobStateForbids, NameTaken
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
@@ -139,13 +141,19 @@ def _pause_again(context: ApplyContext, packed_job: bytes) -> None:
         completed_pause.pause_if_work_pending(context, packed_job, job_row)
 
 
-def check_update(context: ApplyContext, command: command_pb2.UpdateJob) -> None:
-    """Raises any error that `apply_update_job` would raise, without writing anything."""
-    packed_job, job_row = job_lookup.find(context, command.job)
+def find_unchanged(context: ApplyContext, job: int, etags: Sequence[str]) -> tuple[bytes, bytes]:
+    """Returns the job's packed id and row. Raises JobNotFound, or EtagMismatch unless it has one of the etags."""
+    packed_job, job_row = job_lookup.find(context, job)
     digest = payloads.stored_digest(context.writer, context.tables.payloads, packed_job)
     payload = digest or _payload(context, packed_job, job_row)
-    if etag_of(id_gaps.read(context.writer), job_row, payload, _every_ms(context, job_row)) != command.etag:
-        raise EtagMismatch(field="etag", job=str(command.job))
+    if etag_of(id_gaps.read(context.writer), job_row, payload, _every_ms(context, job_row)) not in etags:
+        raise EtagMismatch(field="etag", job=str(job))
+    return packed_job, job_row
+
+
+def check_update(context: ApplyContext, command: command_pb2.UpdateJob) -> None:
+    """Raises any error that `apply_update_job` would raise, without writing anything."""
+    packed_job, job_row = find_unchanged(context, command.job, [command.etag])
     if not command.HasField("settings"):
         return
     _check(context, command, packed_job, job_row)

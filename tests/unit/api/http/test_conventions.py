@@ -160,6 +160,34 @@ async def test_if_match_refuses_a_job_that_has_changed(http: Http) -> None:
     await http.ok("DELETE /api/jobs/1", if_match="*")
 
 
+@pytest.mark.parametrize(
+    ("line", "body"),
+    [
+        ("DELETE /api/jobs/1", None),
+        ("DELETE /api/jobs/later", None),
+        *((f"POST /api/jobs/1:{verb}", {}) for verb in ("pause", "resume", "trigger", "delete", "retry")),
+        ("POST /api/jobs/1:reschedule", {"run_at": "2031-01-01T00:00:00Z"}),
+        ("POST /api/jobs/1:signal", {"signal": "go"}),
+    ],
+)
+async def test_if_match_notices_an_update_that_overtakes_the_call(
+    http: Http, monkeypatch: pytest.MonkeyPatch, line: str, body: object
+) -> None:
+    later = {"handler": "ping", "name": "later", "run_at": "2030-01-01T00:00:00Z"}
+    etag = (await http.send("POST /api/jobs", later)).headers["ETag"]
+    submit = http.core.submit
+
+    async def update_first(*arguments: Any) -> Any:
+        monkeypatch.setattr(http.core, "submit", submit)
+        await http.ok("PATCH /api/jobs/1", {"priority": 1})
+        return await submit(*arguments)
+
+    monkeypatch.setattr(http.core, "submit", update_first)
+    assert (await http.send(line, body, if_match=etag)).refusal == (412, "ETAG_MISMATCH")
+    current = (await http.send("GET /api/jobs/1")).headers["ETag"]
+    assert (await http.send(line, body, if_match=f"{etag}, {current}")).status != 412
+
+
 async def test_a_duplicate_of_an_in_flight_request_gets_409(http: Http, monkeypatch: pytest.MonkeyPatch) -> None:
     submit, arrived, may_continue = http.core.submit_many, asyncio.Event(), asyncio.Event()
 
