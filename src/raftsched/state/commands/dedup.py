@@ -4,7 +4,7 @@ A handler claims a key, does its work, and completes the key with a result. A cl
 execution, so an attempt that has lost its lease cannot claim anything. If the lease ends before the key is completed,
 the next attempt that asks gets the key. A key expires after the `keep_ms` that its claim asked for, but an uncompleted
 claim does not expire while its lease is valid. With `keep_while_unfinished`, a completed key does not expire while its
-execution may still run, also as a replay. Once that execution is over, the next one that finds the key takes its place.
+execution may still run, also as a replay. The same holds for each *finder*: an execution that has found it completed.
 
 A claim with `records_start` completes its key at once, so no later lease can take the key over. Such a *start record*
 does not expire until its execution has ended.
@@ -95,14 +95,26 @@ class _Changes:
             and _is_in_force(context, found)
             and (found.completed or _belongs_to_other_lease(context, found, command))
         ):
-            if _passes_on(context, found, command):
-                self.changed[row_key] = found._replace(execution=execution, occurrence=_occurrence(context, execution))
+            if _is_finder(context, found, command):
+                self._add_finder(row_key, found, execution)
             return _not_granted(found)
         expiry_ms = context.now_ms + keep_ms
         occurrence = _occurrence(context, execution) if command.keep_while_unfinished else b""
         is_start = command.records_start
         self.changed[row_key] = DedupRow(expiry_ms, keep_ms, execution, token, is_start, b"", occurrence, is_start)
         return _granted(token, expiry_ms)
+
+    def _add_finder(self, row_key: bytes, found: DedupRow, execution: int) -> None:
+        context, place = self._context, dedup_rows.finder_place(row_key, execution)
+        self.stored |= dedup_rows.read(context.writer, [place])
+        known = self.changed.get(place) or self.stored.get(place)
+        if known and known.token == found.token:
+            return
+        # The row expires before the key, so that a finder which has finished by then does not extend the key.
+        expiry_ms = min(context.now_ms + _EXTENSION_MS, found.expiry_ms - 1)
+        occurrence = _occurrence(context, execution)
+        self.changed[place] = DedupRow(expiry_ms, 0, execution, found.token, True, row_key, occurrence, is_finder=True)
+        self.changed[row_key] = found._replace(finders=found.finders + 1)
 
     def complete(self, command: command_pb2.CompleteKey, row_key: bytes) -> Done:
         result = command.result
@@ -171,15 +183,14 @@ def _occurrence(context: ApplyContext, execution: int) -> bytes:
     return execution_row[rows.EXECUTION_JOB] + execution_row[rows.EXECUTION_SCHEDULED_FOR]
 
 
-def _passes_on(context: ApplyContext, found: DedupRow, command: command_pb2.ClaimKey) -> bool:
-    """Whether a completed key is from now on kept for the claim's execution, whose replay must find it too."""
+def _is_finder(context: ApplyContext, found: DedupRow, command: command_pb2.ClaimKey) -> bool:
+    """Whether a completed key is also kept for the claim's execution, whose replay must find it too."""
     return (
         command.keep_while_unfinished
         and found.completed
         and bool(found.occurrence)
         and found.execution != command.execution
         and context.level >= levels.KEYS_OF_FINDERS
-        and not _is_in_use(context, found)
     )
 
 
@@ -284,17 +295,28 @@ def forget_expired(context: ApplyContext, limit: int) -> int:
     heads = [*map(dedup_rows.read_without_results(context.writer, places).get, places)]
     # There may be a start record for every execution, so their executions are read together.
     unended = _unended(context, {head.execution for head in heads if head and head.is_start})
-    for expiry, head in zip(expired, heads, strict=True):
+    for expiry, key, listed in zip(expired, places, heads, strict=True):
+        # Finders may have left since the row was read.
+        head = dedup_rows.read(context.writer, [key])[key] if listed and listed.finders else listed
         if head and (head.execution in unended if head.is_start else _is_in_use(context, head)):
-            key = expiry[keys.ID_BYTES :]
             claim = dedup_rows.read(context.writer, [key])[key]
             dedup_rows.write(context.writer, key, claim, _extended(claim, context.now_ms))
         else:
             gone.append(expiry)
             if head and head.is_apart:
-                context.writer.delete(context.tables.key_values, expiry[keys.ID_BYTES :])
+                context.writer.delete(context.tables.key_values, key)
+            if head and head.is_finder:
+                _remove_finder(context, dedup_rows.read(context.writer, [key])[key])
     timed_keys.remove(context, table, gone)
     return len(gone)
+
+
+def _remove_finder(context: ApplyContext, finder: DedupRow) -> None:
+    """A put or a delete may have replaced the row that counted the finder."""
+    place = finder.result
+    claim = dedup_rows.read(context.writer, [place]).get(place)
+    if claim and claim.finders and claim.token == finder.token:
+        dedup_rows.write(context.writer, place, claim, claim._replace(finders=claim.finders - 1))
 
 
 def _extended(claim: DedupRow, now_ms: int) -> DedupRow:
@@ -327,6 +349,8 @@ def _is_in_use(context: ApplyContext, claim: DedupRow) -> bool:
         return bool(_unended(context, [claim.execution]))
     if not claim.completed:
         return _is_leased(context, claim.execution, claim.token)
+    if claim.finders:
+        return True
     if not claim.occurrence:
         return False
     execution_row = context.executions.get(keys.pack_id(claim.execution))

@@ -10,6 +10,9 @@ A *place* is the 32-byte form of a dedup key. It begins with the key's first 12 
 pages. Rows that earlier releases wrote may have an *old place*, a hash of the namespace and the key. They stay there
 until they expire.
 
+A *finder* is an execution that has found a key completed by another, and needs it for its retries and replays. It has
+a row of its own, at `finder_place`, which expires like a key's. The key's row counts its finders.
+
 A put may store a value above 64 KiB. It lies *apart*, in the table `key_values`:
 
     place -> value
@@ -31,11 +34,13 @@ from raftsched.store.writer import Writer
 META_HAS_OLD_PLACES = b"dedup_of_level_1"  # released name
 
 # expiry_ms u64, keep_ms u64, execution u64, token u64, flags u8, with _HAS_OCCURRENCE the occurrence, with
-# _HAS_VERSION the version u64 and the length u16 of the writers that follow it, then the result
+# _HAS_FINDERS their number u64, with _HAS_VERSION the version u64 and the length u16 of the writers that follow it,
+# then the result
 _ROW = struct.Struct(">QQQQB")
 _VERSION = struct.Struct(">QH")
 _COMPLETED, _HAS_OCCURRENCE, _IS_START, _HAS_VERSION, _IS_FINAL, _IS_APART = 1, 2, 4, 8, 16, 32
-_MAX_HEAD_BYTES = _ROW.size + 2 * keys.ID_BYTES + _VERSION.size + recent_writers.MAX_BYTES
+_HAS_FINDERS, _IS_FINDER = 64, 128
+_MAX_HEAD_BYTES = _ROW.size + 3 * keys.ID_BYTES + _VERSION.size + recent_writers.MAX_BYTES
 _DIGEST_BYTES = 20
 _PLACE = struct.Struct(f"12s{_DIGEST_BYTES}s")
 
@@ -64,8 +69,11 @@ class DedupRow(NamedTuple):
     `is_start` is set for `records_start`. Such a key is always completed, and its `keep_ms` grows with each extension.
     A key that was put without ever being claimed has the `execution` and `token` 0.
 
-    A put or a delete gives the row a `version`. Only such a row has the fields after it: its recent `writers`
+    A put or a delete gives the row a `version`. Only such a row has the next three fields: its recent `writers`
     (recent_writers.py), whether it ignores puts, and whether its value lies apart instead of in `result`.
+
+    A row with `is_finder` has the finder's `execution` and `occurrence`, the key's `token`, and the key's place as its
+    `result`.
     """
 
     expiry_ms: int
@@ -80,18 +88,23 @@ class DedupRow(NamedTuple):
     writers: bytes = b""
     is_final: bool = False
     is_apart: bool = False
+    finders: int = 0
+    is_finder: bool = False
 
     @classmethod
     def unpack(cls, value: bytes) -> "DedupRow":
         *numbers, flags = _ROW.unpack_from(value)
         end = _ROW.size + (2 * keys.ID_BYTES if flags & _HAS_OCCURRENCE else 0)
-        version, writers, start = 0, b"", end
+        version, writers, finders, start = 0, b"", 0, end
+        if flags & _HAS_FINDERS:
+            finders = keys.unpack_id(value[end : (start := end + keys.ID_BYTES)])
         if flags & _HAS_VERSION:
-            version, writers_bytes = _VERSION.unpack_from(value, end)
-            start = end + _VERSION.size + writers_bytes
-            writers = value[end + _VERSION.size : start]
+            version, writers_bytes = _VERSION.unpack_from(value, start)
+            start += _VERSION.size + writers_bytes
+            writers = value[start - writers_bytes : start]
         claim = bool(flags & _COMPLETED), value[start:], value[_ROW.size : end], bool(flags & _IS_START)
-        return cls._make((*numbers, *claim, version, writers, bool(flags & _IS_FINAL), bool(flags & _IS_APART)))
+        of_put = version, writers, bool(flags & _IS_FINAL), bool(flags & _IS_APART)
+        return cls._make((*numbers, *claim, *of_put, finders, bool(flags & _IS_FINDER)))
 
     @property
     def value_version(self) -> int:
@@ -100,12 +113,16 @@ class DedupRow(NamedTuple):
 
     def pack(self) -> bytes:
         flags = self.completed | (_HAS_OCCURRENCE if self.occurrence else 0) | (_IS_START if self.is_start else 0)
-        of_put = b""
+        of_put = finders = b""
+        if self.finders:
+            flags, finders = flags | _HAS_FINDERS, keys.pack_id(self.finders)
+        if self.is_finder:
+            flags |= _IS_FINDER
         if self.version:
             flags |= _HAS_VERSION | (_IS_FINAL if self.is_final else 0) | (_IS_APART if self.is_apart else 0)
             of_put = _VERSION.pack(self.version, len(self.writers)) + self.writers
         head = _ROW.pack(self.expiry_ms, self.keep_ms, self.execution, self.token, flags)
-        return head + self.occurrence + of_put + self.result
+        return head + self.occurrence + finders + of_put + self.result
 
 
 def next_version(before: DedupRow | None, new: int) -> int:
@@ -130,6 +147,11 @@ def places_of(reader: Reads, named: Sequence[Named]) -> list[bytes]:
         return places
     is_stored = reader.cursor(reader.tables.dedup).set_key
     return [old if is_stored(old) else new for old, new in zip(map(keys.digest_key, names), places, strict=True)]
+
+
+def finder_place(place: bytes, execution: int) -> bytes:
+    """Returns the place of the row of an execution that has found the key at `place`."""
+    return _PLACE.pack(place, blake2b(place + keys.pack_id(execution), digest_size=_DIGEST_BYTES).digest())
 
 
 def read(reader: Reads, places: Sequence[bytes]) -> dict[bytes, DedupRow]:

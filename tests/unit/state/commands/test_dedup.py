@@ -301,6 +301,56 @@ def test_a_key_can_be_kept_until_its_execution_and_all_replays_have_finished(nod
     assert node.table("dedup") == []
 
 
+def find(node: Node, token: int, execution: int) -> KeyClaimed:
+    return claim(node, token, execution, keep_ms=7 * DAY_MS, keep_while_unfinished=True)
+
+
+def found_by(node: Node, session: int, finders: int) -> int:
+    """Lets execution 1 complete a key, and the next ones find it twice while that still runs. Returns the token."""
+    token = node.run(session, 1 + finders).token
+    assert find(node, token, 1).claimed
+    complete(node, token, result=b"once")
+    for execution in [*range(2, 2 + finders)] * 2:
+        assert find(node, token, execution).result == b"once"
+    return token
+
+
+@pytest.mark.parametrize("last", [1, 2, 3, 4])
+def test_a_key_is_kept_for_every_run_that_has_found_it(node: Node, last: int) -> None:
+    token = found_by(node, session := node.open_session(), 3)
+    node.ack(token, sorted({1, 2, 3, 4} - {last}))
+    node.fail(token, [last], permanent=True)
+    for _ in range(2):
+        node.advance(8 * DAY_MS)
+        node.reclaim_all(limit=2, age_ms=1_000)
+    node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_id(last)))
+    token = node.lease(session).token
+    assert find(node, token, 5).result == b"once"
+    node.ack(token, [5])
+    node.advance(8 * DAY_MS)
+    node.reclaim_all()
+    assert node.table("dedup") == []
+
+
+def test_finished_finders_do_not_extend_a_key(node: Node) -> None:
+    node.ack(found_by(node, node.open_session(), 2), [1, 2, 3])
+    node.advance(7 * DAY_MS + 1)
+    node.reclaim_all()
+    assert node.table("dedup") == []
+
+
+def test_a_put_ends_what_finders_keep(node: Node) -> None:
+    token = found_by(node, node.open_session(), 2)
+    node.want(Done, put_of("k", b"new"))
+    node.advance(2_000)
+    assert find(node, token, 3).claimed
+    complete(node, token, result=b"again")
+    node.ack(token, [1, 3])
+    node.advance(8 * DAY_MS)
+    node.reclaim_all()
+    assert read(node) is None
+
+
 def claim_start(node: Node, token: int, execution: int = 1) -> KeyClaimed:
     return claim(node, token, execution, f"{execution}/start/", keep_ms=1_000, records_start=True)
 
