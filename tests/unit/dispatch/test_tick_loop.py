@@ -196,6 +196,22 @@ def test_removed_jobs_do_not_delay_new_ticks(tmp_path: Path) -> None:
     node.machine.close()
 
 
+def test_a_leader_with_an_older_tz_release_keeps_newer_ticks_until_they_run_out(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    create = create_command(ticks_ms=[START_MS + day * 86_400_000 for day in range(1, 65)])
+    create.schedules[0].schedule = BERLIN.SerializeToString()
+    create.schedules[0].rules.time_zone_database = OtherRules.version
+    node.do(create)
+    clock, submitted = ManualClock(wall=node.now_ms), Submitted()
+    loop = TickLoop(machine=node.machine, submit=submitted, clock=clock, on_result=lambda: None)
+    loop.poll()
+    assert submitted.commands == []
+    clock.wall += 63 * 86_400_000
+    loop.poll()
+    assert [command.replace_ticks.rules.time_zone_database for command in submitted.commands] == [database_version()]
+    node.machine.close()
+
+
 def test_ticks_that_jobs_may_have_run_early_are_not_replaced() -> None:
     old = meta_rows.TickTableRow(time_zone_database="2000a")
     need = Need(5, schedule=BERLIN, last_tick_ms=1 << 45, rules=old, early_ms=3_600_000)

@@ -21,6 +21,7 @@ from raftsched.client.messages.fields import (
     set_time,
     time_value,
 )
+from raftsched.client.messages.zones import by_newest_rules
 from raftsched.client.types import values
 from raftsched.client.types.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
 from raftsched.v1 import calendar_pb2, job_pb2
@@ -103,7 +104,8 @@ def _set_bound(job: job_pb2.Job, bound: str, value: datetime | timedelta | float
     if is_duration(value):
         set_duration(getattr(job, f"{bound}_delay"), as_duration(value, bound), bound)
     else:
-        set_time(getattr(recurrence(job), bound), value, bound)
+        moment = by_newest_rules(value) if isinstance(value, datetime) else value
+        set_time(getattr(recurrence(job), bound), moment, bound)
 
 
 def _set_cron(cron: job_pb2.Cron, spec: values.JobSpec) -> None:

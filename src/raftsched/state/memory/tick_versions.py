@@ -76,17 +76,20 @@ class TickTableVersions:
         self._behind_calendars |= dict.fromkeys(sorted(self._users.get(key, ())))
 
     def outdated(self, database: str, limit: int) -> list[int]:
-        """Returns up to `limit` schedules whose table has older calendars, or a tz release other than `database`."""
+        """Returns up to `limit` schedules whose table has older calendars, or an older tz release than `database`.
+
+        Releases sort by their names, such as "2026a". A table from a newer release stays until it runs out of ticks.
+        """
         found = list(islice(self._behind_calendars, limit))
         for other, schedules in self._by_database.items():
-            if other not in (database, ""):
+            if "" < other < database:
                 others = (schedule for schedule in schedules if schedule not in self._behind_calendars)
                 found += islice(others, limit - len(found))
         return found
 
     def outdated_count(self, database: str) -> int:
         """Returns an upper bound on the number of outdated tables."""
-        others = (len(found) for other, found in self._by_database.items() if other not in (database, ""))
+        others = (len(found) for other, found in self._by_database.items() if "" < other < database)
         return len(self._behind_calendars) + sum(others)
 
     def calendars_version(self, schedule: Schedule) -> int:
