@@ -85,34 +85,32 @@ def check_input(world: World, leased: Leased, taken: list[Execution]) -> None:
                 raise RuleBroken(9, f"execution {one.id} of {one.job} cannot read the result of {upstream}: {result}")
 
 
-def handlers_with_work(world: World) -> set[str]:
-    ready = {one.handler for one in world.seen.executions.values() if one.state == "PENDING"}
-    due = {job.spec.handler for job in world.model.due() if not job.recurs}
+def lanes_with_work(world: World) -> set[tuple[str, str]]:
+    """Returns pairs of a namespace and a handler. A handler has a share of its own in each namespace."""
+    ready = {(one.namespace, one.handler) for one in world.seen.executions.values() if one.state == "PENDING"}
+    due = {(job.spec.namespace, job.spec.handler) for job in world.model.due() if not job.recurs}
     waiting = [*world.model.due(), *(one for one in world.model.executions() if one.state == "WAITING")]
-    return (ready | due) - {one.spec.handler for one in waiting if outages.open_circuits(world, one)}
+    paced = {one.spec.handler for one in waiting if outages.open_circuits(world, one)}
+    return {lane for lane in ready | due if lane[1] not in paced}
 
 
 def check_shares(world: World, taken: list[Execution]) -> None:
-    """Checks rule 8: the handler with fewer slots goes first, even if its due jobs have not fired yet.
+    """Checks rule 8: the lane with fewer slots goes first, even if its due jobs have not fired yet.
 
-    Between equal numbers of slots, the used time decides. The model knows only that a handler has used none.
+    Between equal numbers of slots, the used time decides. The model knows only that a lane has used none.
     """
-    running = [one for one in world.seen.executions.values() if one.state == "RUNNING"]
-    held = Counter(one.handler for one in running)
-    # A handler has a share of its own in each namespace.
-    held_lanes = Counter((one.namespace, one.handler) for one in running)
-    served_lanes = Counter((one.spec.namespace, world.seen.executions[one.id].handler) for one in taken)
-    served = {handler for _, handler in served_lanes}
-    world.served_handlers |= served
-    # The most slots that a handler had in a namespace when it got one more there.
-    most = max(held_lanes[lane] + count - 1 for lane, count in served_lanes.items())
+    held = Counter((one.namespace, one.handler) for one in world.seen.executions.values() if one.state == "RUNNING")
+    served = Counter((one.spec.namespace, world.seen.executions[one.id].handler) for one in taken)
+    world.served_lanes |= served.keys()
+    # The most slots that a lane had when it got one more.
+    most = max(held[lane] + count - 1 for lane, count in served.items())
     world.passed_over = {
-        one: world.passed_over.get(one, 0) + (held[one] < most or one not in world.served_handlers)
-        for one in handlers_with_work(world) - served
+        lane: world.passed_over.get(lane, 0) + (held[lane] < most or lane not in world.served_lanes)
+        for lane in lanes_with_work(world) - served.keys()
     }
-    for handler, leases in world.passed_over.items():
+    for (namespace, handler), leases in world.passed_over.items():
         if leases > _MOST_LEASES_UNSERVED:
-            raise RuleBroken(8, f"the handler {handler} was not served in {leases} leases")
+            raise RuleBroken(8, f"the handler {handler} of {namespace} was not served in {leases} leases")
 
 
 def check_fifo(world: World, taken: list[Execution]) -> None:

@@ -167,7 +167,7 @@ def _breaches(world: World, step: Step) -> Iterator[tuple[int, str]]:
     yield from ((rule, text) for check, rule in rules.FIRST.items() for text in check(world, step))
     comparison.compare(world, step)
     # A handler whose work is gone, as after a cancel, is no longer passed over.
-    world.passed_over = {one: world.passed_over.get(one, 0) for one in rules.handlers_with_work(world)}
+    world.passed_over = {one: world.passed_over.get(one, 0) for one in rules.lanes_with_work(world)}
     yield from ((rule, text) for check, rule in rules.THEN.items() for text in check(world, step))
 
 

@@ -81,9 +81,9 @@ class World:
         self.files: dict[str, dict[str, Resource]] = {namespace: {} for namespace in NAMESPACES}
         # The fencing tokens of the running executions.
         self.tokens: dict[int, int] = {}
-        # By handler: the number of consecutive leases that have passed over its waiting work.
-        self.passed_over: dict[str, int] = {}
-        self.served_handlers: set[str] = set()
+        # By namespace and handler: the number of consecutive leases that have passed over its waiting work.
+        self.passed_over: dict[tuple[str, str], int] = {}
+        self.served_lanes: set[tuple[str, str]] = set()
         # While the service is down, no attempt succeeds.
         self.is_service_down = False
         # By the scope and name of a limit: "circuit_breaker" or "ignore_streaks".

@@ -275,6 +275,10 @@ class Catalog(ProfileCache):
                 for kind in (keys.HANDLER, keys.CONCURRENCY_KEY)
             )
             return handlers > 1 or concurrency_keys > 0
+        if lane and self.by_namespace:
+            _, _, limit_or_namespace = lane_keys.lane_limited(keys.pack_small_id(queue) + lane)
+            # A row from before the split of lanes does not say whether the queue has had several namespaces.
+            return not limit_or_namespace and self._state.namespaces > 1
         return lane == b""
 
     def _sole_lane(self, queue: int) -> bytes | None:

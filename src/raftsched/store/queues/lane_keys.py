@@ -13,9 +13,9 @@ _LIMITED = struct.Struct(">9xIII")
 
 # A lane is (queue u32, 255 - priority u8, tenant u32, handler u32, concurrency key u32, concurrency limit u32), so the
 # same limits apply to all of its executions. Names appear as interned ids, and concurrency key 0 means none.
-# Once a worker that is restricted to one namespace has connected, lanes are *split by namespace*: a lane without a
-# concurrency key has its namespace in place of the limit. A lane with a concurrency key needs no such field, because
-# the key's id already belongs to one namespace.
+# Once lanes are *split by namespace* (state/rules/executions/namespace_lanes.py), a lane without a concurrency key has
+# its namespace in place of the limit. A lane with a concurrency key needs no such field, because the key's id already
+# belongs to one namespace.
 QUEUE_BYTES = 4
 # The length of the prefix that consists of queue and priority.
 PRIORITY_PREFIX_BYTES = 5

@@ -1,7 +1,7 @@
 """Splits lanes by namespace for firing, once a worker that is restricted to one namespace has opened a session.
 
 A lane is a FIFO subqueue of ready executions. The ready queue always separates namespaces, but firing distinguishes
-their lanes only after the split, so that a cluster without such workers avoids the cost of more lanes.
+their lanes only after the split. The rise to the highest level splits them in any case (commands/set_level.py).
 """
 
 from raftsched.state.context import ApplyContext

@@ -5,6 +5,7 @@ from collections import Counter
 import pytest
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.state.results import Fired
 from raftsched.state.scheduler import lanes
@@ -72,13 +73,10 @@ def test_a_scan_reports_the_lanes_of_all_shards_in_firing_order(node: Node) -> N
     assert node.machine.scan_due(ALL_SHARDS, cut.following, START_MS + 10, 104).keys_except(()) == second[4:]
 
 
-@pytest.mark.parametrize("by_namespace", [False, True])
-def test_a_scan_names_lanes_as_the_ready_queue_does(
-    node: Node, monkeypatch: pytest.MonkeyPatch, by_namespace: bool
-) -> None:
+@pytest.mark.parametrize("node_level", [levels.LOWEST, levels.HIGHEST])
+def test_a_scan_names_lanes_as_the_ready_queue_does(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only the higher level splits lanes by namespace."""
     monkeypatch.setattr(lanes, "FULL", 70)
-    if by_namespace:
-        node.machine.catalog.split_lanes_by_namespace(moves_lanes=False)
     node.create(70, tenant="a", priority=3)
     node.create(2, tenant="a", handler="other", queue="other")
     node.create(71, concurrency_key="db", concurrency_limit=5)

@@ -6,10 +6,11 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.state.results import Acknowledged, Leased, SessionOpened
 from raftsched.store import keys
 from raftsched.v1 import worker_pb2
-from tests.unit.state.support.machines import LEASED, QUEUE, SUCCEEDED, Node, ack_command, replayed, wrapped
+from tests.unit.state.support.machines import ALL_SHARDS, LEASED, QUEUE, SUCCEEDED, Node, ack_command, replayed, wrapped
 
 
 @pytest.fixture
@@ -129,3 +130,16 @@ def test_a_session_that_is_restricted_later_keeps_its_leases_and_handlers(node: 
 def test_a_sessions_namespace_is_removed_when_the_session_ends(node: Node) -> None:
     node.do(command_pb2.CloseSession(session=session_of(node, "shop")))
     assert not [key for key, _ in node.table("meta") if key.startswith(b"session_namespace")]
+
+
+@pytest.mark.parametrize("level", [levels.LOWEST, levels.HIGHEST])
+def test_firing_tells_namespaces_apart_without_a_restricted_worker(tmp_path: Path, level: int) -> None:
+    """Otherwise a due job would not fire before the backlog that its handler has in another namespace."""
+    node = Node(tmp_path, level=level)
+    node.run(node.open_session())
+    for namespace in ("default", "staging"):
+        node.create(due_ms=node.now_ms, namespace=namespace)
+    node.do(command_pb2.SetLevel(level=levels.HIGHEST, release="2.0.0"))
+    assert node.machine.is_shared(QUEUE)
+    assert len(set(node.machine.scan_due(ALL_SHARDS, b"", node.now_ms, 10).lanes)) == 2
+    node.machine.close()
