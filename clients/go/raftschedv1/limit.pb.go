@@ -79,7 +79,7 @@ type Limit struct {
 	Scope LimitScope             `protobuf:"varint,1,opt,name=scope,proto3,enum=raftsched.v1.LimitScope" json:"scope,omitempty"`
 	// The name of the queue, tenant or handler. A limit on a handler or tenant applies across all namespaces. The tenant
 	// "*" is the default: each named tenant without a limit of its own gets this concurrency, rate, burst and weight for
-	// itself.
+	// itself. A tenant's limit whose concurrency or rate_per_s is 0 has the default's, which responses do not show.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// The maximum number of executions that are leased or running at once, up to 1,000,000; unlimited when 0.
 	Concurrency uint32 `protobuf:"varint,3,opt,name=concurrency,proto3" json:"concurrency,omitempty"`

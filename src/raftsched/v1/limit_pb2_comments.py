@@ -6,7 +6,7 @@ COMMENTS = {
     'raftsched.v1.LimitService.DeleteLimit': 'Deletes a limit. Safe to repeat.',
     'raftsched.v1.LimitService.CloseCircuits': 'Ends paces, open circuit breakers and ejections, in all namespaces. A new streak of failures opens a circuit again.',
     'raftsched.v1.LimitScope': 'What a limit applies to.',
-    'raftsched.v1.Limit.name': 'The name of the queue, tenant or handler. A limit on a handler or tenant applies across all namespaces. The tenant "*" is the default: each named tenant without a limit of its own gets this concurrency, rate, burst and weight for itself.',
+    'raftsched.v1.Limit.name': 'The name of the queue, tenant or handler. A limit on a handler or tenant applies across all namespaces. The tenant "*" is the default: each named tenant without a limit of its own gets this concurrency, rate, burst and weight for itself. A tenant\'s limit whose concurrency or rate_per_s is 0 has the default\'s, which responses do not show.',
     'raftsched.v1.Limit.concurrency': 'The maximum number of executions that are leased or running at once, up to 1,000,000; unlimited when 0.',
     'raftsched.v1.Limit.rate_per_s': 'The average number of executions leased per second: 0.001–1,000,000, in steps of 0.001; unlimited when 0. In any k seconds, at most burst + k × rate_per_s are leased.',
     'raftsched.v1.Limit.burst': 'The number of executions that may be leased at once after an idle period, up to 1,000,000. 0 means rate_per_s, but at least 1.',
