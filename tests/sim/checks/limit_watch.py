@@ -39,6 +39,8 @@ class Bucket:
     burst: int
     level: int
     at_ms: int
+    # A tenant that gets or loses a limit of its own changes buckets, even if it keeps the default's rate.
+    is_default: bool
 
 
 @dataclass(slots=True)
@@ -108,9 +110,10 @@ class LimitWatch:
     def _take(self, slot: int, limit: limit_rows.LimitRow, now_ms: int) -> None:
         bucket = self._buckets.get(slot)
         full = limit.burst * 1_000_000
-        if bucket is None or (bucket.rate, bucket.burst) != (limit.rate, limit.burst):
+        settings = limit.rate, limit.burst, limit.is_default
+        if bucket is None or (bucket.rate, bucket.burst, bucket.is_default) != settings:
             # A changed limit starts with a full bucket, so usage under the old limit does not count.
-            bucket = self._buckets[slot] = Bucket(limit.rate, limit.burst, full, now_ms)
+            bucket = self._buckets[slot] = Bucket(limit.rate, limit.burst, full, now_ms, limit.is_default)
         bucket.level = min(full, bucket.level + bucket.rate * (now_ms - bucket.at_ms)) - 1_000_000
         bucket.at_ms = now_ms
         if bucket.level < 0:
