@@ -114,7 +114,7 @@ def snooze(context: ApplyContext, execution: int, execution_row: bytes, report: 
                 report = replace(report, classes=(step.entry.error.error_class,))
                 failures.pause(context, keys.pack_id(execution), execution_row, report)
                 return
-    elif context.level >= levels.FAILED_TRIES and not {PAUSED_CLASS, SHUTDOWN_CLASS}.isdisjoint(report.classes):
+    elif _leaves_steps(context, execution, report):
         run = Run(context, execution, rows.number_at(execution_row, rows.EXECUTION_TOKEN), execution_row)
         # The handler has not ended with the errors of these steps, so the next run must get them without another call.
         if any(one.entry.concurrent for one in journals.unhandled(context.writer, run.journal.id, run.token)):
@@ -129,6 +129,12 @@ def snooze(context: ApplyContext, execution: int, execution_row: bytes, report: 
     elif family and not {WAITING_CLASS, SHUTDOWN_CLASS}.intersection(report.classes):
         _reopen_timeout(context, execution, rows.number_at(execution_row, rows.EXECUTION_TOKEN))
     failures.snooze(context, keys.pack_id(execution), execution_row, report)
+
+
+def _leaves_steps(context: ApplyContext, execution: int, report: failures.Failure) -> bool:
+    """Whether the snooze ends a flow's run between two steps or two tries (rules J5 and J20)."""
+    is_between = context.level >= levels.FAILED_TRIES and not {PAUSED_CLASS, SHUTDOWN_CLASS}.isdisjoint(report.classes)
+    return is_between and journals.of_execution(context.writer, execution) is not None
 
 
 def _reopen_timeout(context: ApplyContext, execution: int, token: int) -> None:
