@@ -20,7 +20,8 @@ from raftsched.client.attempt.retrying_steps import RetryingSteps
 from raftsched.client.calls.key_calls import KeyCalls
 from raftsched.client.calls.workflow_calls import WorkflowCalls
 from raftsched.client.errors import InvalidField, RaftschedError, ResultRemoved
-from raftsched.client.flows.run import Run, checking, step_key
+from raftsched.client.flows.operations import step_key
+from raftsched.client.flows.run import Run, checking
 from raftsched.client.messages.fields import enum_value
 from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.messages.results import MAX_RESULT_BYTES
@@ -194,7 +195,7 @@ class Context:
                 the attempt that claimed it is in progress. Default: 7 days, and beyond that while the execution is
                 unfinished or can be replayed.
         """
-        if not (current.in_dedup.get() or current.in_middleware.get()):
+        if current.is_in_handler_itself():
             self.refuse_if_suspended()
         return Dedup(
             self._calls,

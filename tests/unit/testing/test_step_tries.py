@@ -453,3 +453,47 @@ def test_a_later_run_waits_for_a_branch_that_was_between_two_steps(cluster: Loca
         await ctx.asleep(1)
 
     assert (finish(cluster, flow).state, effects) == ("SUCCEEDED", ["authorize", "capture", "book", "refund"])
+
+
+def test_a_branch_that_awaits_something_else_begins_no_step_after_the_compensation(cluster: LocalCluster) -> None:
+    effects, outcomes = [], []
+
+    async def flow(ctx: Context) -> None:
+        has_refunded, has_authorized = asyncio.Event(), asyncio.Event()
+
+        async def reserve() -> None:
+            await has_authorized.wait()
+            raise PermanentError
+
+        async def pay() -> None:
+            await ctx.astep("authorize", effects.append, "authorize")
+            has_authorized.set()
+            await has_refunded.wait()
+            await ctx.astep("capture", effects.append, "capture")
+
+        paying = asyncio.create_task(pay())
+        try:
+            await asyncio.gather(ctx.astep("reserve", reserve), paying)
+        except PermanentError:
+            await ctx.astep("refund", effects.append, "refund")
+        has_refunded.set()
+        outcomes.extend(map(str, await asyncio.gather(paying, return_exceptions=True)))
+        await ctx.asleep(1)
+
+    assert (finish(cluster, flow).state, effects) == ("SUCCEEDED", ["authorize", "refund"])
+    assert ["the step 'capture' would overtake" in outcome for outcome in outcomes] == [True, True]
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_no_gather_returns_a_suspension_as_a_result(cluster: LocalCluster, is_nested: bool) -> None:
+    card, seen = Service(cluster, OSError()), []
+
+    async def flow(ctx: Context) -> None:
+        async def pay() -> list[Any]:
+            seen.append(outcomes := await asyncio.gather(ctx.astep("card", card.call), return_exceptions=True))
+            return outcomes
+
+        seen.append(await (asyncio.gather(pay(), return_exceptions=True) if is_nested else pay()))
+
+    assert (finish(cluster, flow, retry=THRICE).state, card.calls_s) == ("SUCCEEDED", [0, 60])
+    assert seen == [["ok"], [["ok"]] if is_nested else ["ok"]]

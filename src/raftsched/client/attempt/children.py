@@ -7,7 +7,8 @@ from typing import Any, Generic, TypeVar
 from raftsched.client.attempt.dedup import BlockingCalls, Calls
 from raftsched.client.errors import ChildFailed, InvalidField, NoResult, permanent
 from raftsched.client.flows.journal import CANCEL, Identity
-from raftsched.client.flows.run import Run, refuse_in_step
+from raftsched.client.flows.operations import refuse_in_step
+from raftsched.client.flows.run import Run
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.results import decoder_of, with_encoding
 from raftsched.client.messages.task_payloads import known_tasks

@@ -26,9 +26,14 @@ def add_host(host: Host) -> None:
     _hosts.add(ref(host, _hosts.discard))
 
 
+def is_in_handler_itself() -> bool:
+    """False in a `dedup` block and in a middleware, whose effects the rules for a flow's runs leave alone."""
+    return not (in_dedup.get() or in_middleware.get())
+
+
 def note_send(handler: str, request_id: str | None) -> None:
     """Precedes every creation of a job or a run. Raises if a flow would repeat it; see `Run.note_send`."""
-    if (context := running.get()) is not None and not (in_dedup.get() or in_middleware.get()):
+    if (context := running.get()) is not None and is_in_handler_itself():
         context.refuse_if_suspended()
         if request_id is None:
             context.note_send(handler)

@@ -144,7 +144,7 @@ class Family:
         await run.admit(calls)
         if name in self._patches:
             return self._patches[name]
-        is_concurrent = run.has_operations
+        is_concurrent = bool(run.operations.running)
         applies = run.journal.find(call) is not None or not run.journal.has_entries_ahead(is_concurrent=is_concurrent)
         if applies and await run.look_up(calls, call) is None:
             request = child_pb2.AmendJournalRequest(**run.lease, patch=name, concurrent=is_concurrent)

@@ -1,4 +1,4 @@
 """The worker's side of an execution's journal. `journal.py` compares a run with it.
 
-Comments cite the rules J1 to J15 of docs/journal-protocol.md.
+Comments cite the rules of docs/journal-protocol.md.
 """

@@ -17,9 +17,14 @@ def chain_of(task: asyncio.Future[Any] | None) -> Iterator[asyncio.Future[Any]]:
         task = _gather_of(task) or _notified_by(task)
 
 
+def gathers_of(task: asyncio.Future[Any] | None) -> list[asyncio.Future[Any]]:
+    """Returns the futures of the `gather`s that the task works for, from the inside out."""
+    return [gather for one in chain_of(task) if (gather := _gather_of(one)) is not None]
+
+
 def is_left_by_gather(task: asyncio.Future[Any] | None) -> bool:
     """Whether the task works for a `gather` that has already raised the error of another task."""
-    return any((gather := _gather_of(one)) is not None and gather.done() for one in chain_of(task))
+    return any(gather.done() for gather in gathers_of(task))
 
 
 def _notified_by(future: asyncio.Future[Any]) -> asyncio.Future[Any] | None:

@@ -15,6 +15,8 @@ _CALLERS = ("raftsched.client.worker.", "raftsched.testing.")
 # The frames beyond these modules belong to the event loop's thread, and not to the current task.
 _LOOPS = ("asyncio.events", "asyncio.runners")
 
+Caller = asyncio.Task[Any] | threading.Thread
+
 
 class Branches:
     """The branches of one run. It may include those of other runs, which never call this one."""
@@ -36,7 +38,7 @@ def current_task() -> "asyncio.Task[Any] | None":
     return None if asyncio._get_running_loop() is None else asyncio.current_task()
 
 
-def current_caller() -> "asyncio.Task[Any] | threading.Thread":
+def current_caller() -> Caller:
     return current_task() or threading.current_thread()
 
 

@@ -4,15 +4,11 @@ Each operation is one coroutine. An async handler awaits it, and any other handl
 the handler's own iterables and functions always run in the handler's thread or process.
 """
 
-import asyncio
 import logging
 import threading
 import time
-from collections.abc import Callable, Iterator
-from concurrent.futures import Future
-from contextlib import contextmanager
-from contextvars import ContextVar
-from dataclasses import dataclass, field
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn
 
@@ -29,14 +25,16 @@ from raftsched.client.errors import (
     is_refusal,
 )
 from raftsched.client.flows import transactions
-from raftsched.client.flows.awaiters import is_left_by_gather
-from raftsched.client.flows.branches import Branches, current_caller, current_task, is_called_by_worker
+from raftsched.client.flows.awaiters import gathers_of
+from raftsched.client.flows.branches import current_task
 from raftsched.client.flows.failures import Failures
 from raftsched.client.flows.journal import CANCEL, SPAWN, STEP, WAIT, Identity, Journal, is_settled
-from raftsched.client.flows.ordering import Order, let_react
+from raftsched.client.flows.operations import Operation, Operations, in_operation, in_step, step_key
+from raftsched.client.flows.ordering import Order
+from raftsched.client.flows.siblings import Siblings
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.failure_reports import FinalFailure, PlainFailure, report_of
-from raftsched.client.outcomes import Paused, PermanentError, Snooze, Suspended
+from raftsched.client.outcomes import PermanentError, Snooze, Suspended
 from raftsched.client.tasks.unknown_fields import UnknownField, UnknownPart
 from raftsched.client.transport.busy_loop import again_if_blocked
 from raftsched.v1 import child_pb2, dedup_pb2
@@ -50,65 +48,16 @@ logger = logging.getLogger(__name__)
 _FULL_DISKS_SNOOZE_S = 30
 _RECENT_PATCH_S = 3_600
 _NEWER_CODE_SNOOZE_S = 5
-# A run frees its slot for a pause of this length, once the handler has had `_IDLE_S` to make another call (J20).
-_LONG_PAUSE_S = 30
-_IDLE_S = 1
 # The cluster's limits; see child.proto.
 _PAGE_ENTRIES = 1_000
 _MAX_UNHANDLED = 1_000
 _MAX_NAME_LENGTH = 150
-
-in_step: ContextVar[bool] = ContextVar("raftsched_in_step", default=False)
-# The idempotency key of the step that is running; empty outside of one, and for a step that has the run's key (J16).
-step_key: ContextVar[str] = ContextVar("raftsched_step_key", default="")
-_in_operation: "ContextVar[Operation | None]" = ContextVar("raftsched_in_operation", default=None)
-
-
-@dataclass(eq=False, slots=True)
-class Operation:
-    """A step, spawn or wait in progress."""
-
-    kind: str
-    name: str | None
-    # The step whose function, or the spawn whose iterable, has called it.
-    outer: "Operation | None" = field(default_factory=_in_operation.get)
-    # Whether another operation has been in progress at the same time.
-    is_concurrent: bool = False
-    # For a step: whether its claim was sent, and whether it has failed and only its error remains to be recorded.
-    has_begun: bool = False
-    has_failed: bool = False
-    # For a step: whether it is between two tries, and its sleep may yet suspend the run.
-    is_pausing: bool = False
-    # For a step whose pause in place a later run could continue: the end of that pause, by the monotonic clock.
-    pause_end_s: float | None = None
-    # For a step: whether it was in progress when a step that the handler itself had called raised its error.
-    is_left_behind: bool = False
-    # For a step: whether it must begin no further try (J19).
-    gives_up: bool = False
-    # For a step that was called with the handler's context variables: its idempotency key, during a try.
-    key: str | None = None
-    # Each is resolved when the operation ends, or clears one of the flags above.
-    waiters: list[Future[None]] = field(default_factory=list)
-    loop: asyncio.AbstractEventLoop | None = field(default_factory=asyncio._get_running_loop)
-    task: "asyncio.Task[Any] | None" = field(default_factory=current_task)
-
-    @property
-    def is_nested(self) -> bool:
-        return self.outer is not None
-
-    @property
-    def can_end(self) -> bool:
-        """False if the handler has left the operation behind in an event loop that has stopped."""
-        return self.loop is None or self.loop.is_running()
 
 
 class Run:
     """One run of a handler. The handler's threads and asyncio tasks share it.
 
     Invariant: once the run has an `ending`, every operation raises, and the worker reports that ending.
-
-    Invariant: a wait runs beside no other operation. The cluster keeps only one wait for an execution, and a suspension
-    would abandon the other operation halfway. For the same reason, no step begins while another `is_pausing`.
     """
 
     def __init__(self, calls: Calls, notes: Notes, *, execution_id: int, token: int, loose_send: str = "") -> None:
@@ -130,26 +79,13 @@ class Run:
         # Whether the handler has ended. Tasks or threads that it has started may still be running.
         self.is_closed = False
         self._has_concluded = False
-        self.has_claimed = False
         # Guards the fields below.
         self.lock = threading.Lock()
         self.journal = Journal()
-        self._running: set[Operation] = set()
-        # The steps among those that were in progress when another step's error reached the handler.
-        self._siblings: set[Operation] = set()
-        self._branches = Branches()
-        # Whether a concurrent step has raised its error since the handler's own latest call.
-        self._has_new_error = False
-        # The numbers of the calls that wait for the siblings, and of the operations that have ended.
-        self._held = self._ended = 0
-        # When the steps that pause in place next look whether the run is idle, by the monotonic clock.
-        self._next_look_s = 0.0
-        # The asyncio tasks and threads whose steps wait to become operations, each with a future for that wait's end.
-        self._entering: dict[asyncio.Task[Any] | threading.Thread, Future[None]] = {}
+        self.operations = Operations(self.lock)
+        self.siblings = Siblings(self.operations)
         # The threads without the handler's context variables that have got a step's key.
         self._helpers: set[threading.Thread] = set()
-        # The kind, and the key or name, of each spawn and step that is in progress or has succeeded.
-        self.used: set[tuple[str, str | None]] = set()
 
     async def read_journal(self) -> None:
         """Reads the journal, before the handler starts. No timeout of the handler can then hit a remembered call."""
@@ -171,8 +107,14 @@ class Run:
 
     @staticmethod
     def _refuse(refusal: BaseException) -> NoReturn:
+        if not isinstance(refusal, Suspended):
+            raise refusal
+        for gather in gathers_of(current_task()):
+            if not gather.done():
+                # With `return_exceptions=True`, the handler would take the suspension for a step's outcome.
+                gather.set_exception(Suspended(*refusal.args))
         # A stored exception with a traceback would keep the variables of every waiting handler alive, in a cycle.
-        raise Suspended(*refusal.args) if isinstance(refusal, Suspended) else refusal
+        raise Suspended(*refusal.args)
 
     def snooze(self, delay_s: float, reason: str) -> NoReturn:
         """Ends the run with a snooze. The handler gets Suspended, so that no `except Exception` starts a fallback."""
@@ -192,13 +134,13 @@ class Run:
         self.end(UnknownField(text), Suspended(text))
 
     def refuse_if_suspended(self) -> None:
-        """A handler goes on after a suspension in a `finally` block, or if a `gather` returns it as a result (J17)."""
-        if isinstance(self._refusal, Suspended) and _in_operation.get() is None and not self.is_closed:
+        """A handler goes on after a suspension in a `finally` block, or if it catches that (J17)."""
+        if isinstance(self._refusal, Suspended) and in_operation.get() is None and not self.is_closed:
             self._refuse(self._refusal)
 
     def note_send(self, handler: str) -> None:
         """Applies rule J17 to a job that the handler is about to create without a request id."""
-        if _in_operation.get() is None and not self.is_closed and self._refusal is None:
+        if in_operation.get() is None and not self.is_closed and self._refusal is None:
             self.loose_send = handler
             if self.journal.has_entries_ahead(is_concurrent=False):
                 self._end_for_loose_send()
@@ -218,9 +160,9 @@ class Run:
                 # It may have read the key for this call, and not for the step that was running.
                 self._end_for_unknown_key()
         # After a timeout around `asyncio.gather`, the handler continues before all steps have recorded their errors.
-        await self.wait_for(calls, lambda operation: operation.has_failed or operation.is_pausing)
-        if (self._siblings or self._has_new_error) and not (in_step.get() or self.is_closed):
-            await self._end_siblings(calls)
+        await self.operations.wait_for(calls, lambda operation: operation.has_failed or operation.is_pausing)
+        if self.siblings.has_new_error and not (in_step.get() or self.is_closed):
+            await self.siblings.end(calls)
         self.refuse_if_ended()
         if self.is_closed and not in_step.get():
             # The call would make the cluster take the run's failures for handled.
@@ -232,7 +174,7 @@ class Run:
         Such a thread works for the step that runs alone. If it may work for any of several, this ends the run.
         """
         with self.lock:
-            step = next((operation for operation in self._running if operation.has_begun), None)
+            step = next((operation for operation in self.operations.running if operation.has_begun), None)
             if step is None or in_step.get():
                 return step_key.get()
             if (key := step.key) is not None and not step.is_concurrent:
@@ -247,197 +189,23 @@ class Run:
         )
         self.end(PermanentError(text))
 
-    def mark_siblings(self, failed: Operation) -> None:
-        """Notes the steps that are in progress when this step's error reaches the handler."""
-        if not failed.is_concurrent:
-            return
-        is_own = is_called_by_worker()
-        with self.lock:
-            self._siblings.update(one for one in self._running if one.kind == "step" and one is not failed)
-            for sibling in self._siblings if is_own else ():
-                sibling.is_left_behind = True
-            self._has_new_error = True
-            self._branches.note_error()
-
-    async def _end_siblings(self, calls: Calls) -> None:
-        """A new call may be a compensation, which no try of an earlier step must overtake (J19).
-
-        The call waits for those steps. They give up only if the handler has left them behind, since one that takes
-        outcomes one by one still wants the others, and a branch's call is more often unrelated to them.
-        """
-        if self._branches.has_caller() or is_left_by_gather(current_task()):
-            await self._wait_for_siblings(calls)
-            return
-        with self.lock:
-            for one in self._siblings:
-                one.gives_up = one.gives_up or one.is_left_behind or is_left_by_gather(one.task)
-        # A task that a `gather` has left behind goes on to its next steps, and the call must follow those too. They
-        # keep their tries, because they may be that task's own compensation.
-        while True:
-            ended = self._ended
-            await let_react(calls)
-            if ended != self._ended:
-                # That step's task has had less than the whole time to come to its next call.
-                continue
-            with self.lock:
-                self._siblings.update(
-                    one for one in self._running if one.kind == "step" and is_left_by_gather(one.task)
-                )
-                has_siblings = any(one.can_end for one in self._siblings)
-            if has_siblings:
-                await self._wait_for_siblings(calls)
-            elif (entered := self._left_behind_entry()) is not None:
-                await asyncio.wait([asyncio.wrap_future(entered)])
-            else:
-                self._has_new_error = False
-                return
-
-    async def _wait_for_siblings(self, calls: Calls) -> None:
-        with self.lock:
-            self._held += 1
-        try:
-            await self.wait_for(calls, lambda operation: operation in self._siblings and operation.can_end)
-        finally:
-            with self.lock:
-                self._held -= 1
-
-    @contextmanager
-    def entering(self) -> Iterator[None]:
-        """Encloses what a step waits for before it becomes an operation."""
-        caller = current_caller()
-        self._entering[caller] = Future()
-        try:
-            yield
-        finally:
-            self._entering.pop(caller).set_result(None)
-
-    def _left_behind_entry(self) -> Future[None] | None:
-        loop = asyncio._get_running_loop()
-        for caller, entered in self._entering.copy().items():
-            if isinstance(caller, asyncio.Task) and caller.get_loop() is loop and is_left_by_gather(caller):
-                return entered
-        return None
-
     def refuse_if_ended(self) -> None:
         if self._refusal is not None:
             self._refuse(self._refusal)
 
     async def wait_for_pauses(self, calls: Calls) -> None:
         """Waits for a pause that another thread has begun since `admit`. Raises if that has ended the run."""
-        await self.wait_for(calls, lambda operation: operation.is_pausing)
+        await self.operations.wait_for(calls, lambda operation: operation.is_pausing)
         self.refuse_if_ended()
-
-    def begin_pause_if_alone(self, operation: Operation) -> bool:
-        """Holds other calls back until `idle`, unless the step is concurrent. Returns whether it does."""
-        with self.lock:
-            operation.is_pausing = not operation.is_concurrent
-        return operation.is_pausing
-
-    def idle(self, operation: Operation) -> None:
-        """Notes that a step has no try and no pause in progress, so that no other call waits for it."""
-        with self.lock:
-            operation.has_begun = operation.has_failed = operation.is_pausing = False
-        self._wake_waiters(operation)
-
-    def set_pause(self, operation: Operation, end_s: float | None) -> None:
-        """Notes that a step pauses in place until then, or with None that it no longer does."""
-        with self.lock:
-            operation.pause_end_s, self._next_look_s = end_s, time.monotonic() + _IDLE_S
-
-    def idle_steps(self) -> list[Operation]:
-        """Returns the steps in progress if all are in long pauses, and rule J20 applies. It looks once in `_IDLE_S`."""
-        with self.lock:
-            if (now_s := time.monotonic()) < self._next_look_s:
-                return []
-            self._next_look_s = now_s + _IDLE_S
-            return [*self._running] if self._is_idle() else []
-
-    def _is_idle(self) -> bool:
-        """A call that is held may be a compensation, which a later run could begin before these steps (J19)."""
-        long_s = time.monotonic() + _LONG_PAUSE_S
-        return not (self._held or self.loose_send or self.is_closed) and all(
-            (one.pause_end_s or 0) >= long_s for one in self._running
-        )
-
-    def leave_pauses(self) -> None:
-        """Snoozes until the first pause ends, if the run is still idle. A run that was woken early ends that pause."""
-        with self.lock:
-            if not self._is_idle():
-                return
-            first, now_s = min(self._running, key=lambda one: one.pause_end_s or 0), time.monotonic()
-            if self.has_claimed:
-                paused = Paused((first.pause_end_s or 0) - now_s, first.name or "")
-                self.end(paused, Suspended(f"the next try of the step {first.name!r}"))
-            first.pause_end_s = now_s
 
     async def snooze_from_step(self, calls: Calls, operation: Operation, delay_s: float, reason: str) -> NoReturn:
         """Abandons a step, lets the other steps in progress finish, and then snoozes."""
-        self.idle(operation)
-        await self.wait_for(calls, lambda other: other.has_begun and other.can_end)
+        self.operations.idle(operation)
+        await self.operations.wait_for(calls, lambda other: other.has_begun and other.can_end)
         self.snooze(delay_s, reason)
 
-    @contextmanager
-    def operation(self, kind: str, name: str | None = None) -> Iterator[Operation]:
-        """Keeps a wait apart from other operations, and reserves the key or name. One that raises may be repeated."""
-        operation = Operation(kind, name)
-        with self.lock:
-            if kind != "step":
-                refuse_in_step(kind)
-            # Any one of the others will do: if there are several, all are concurrent already, and none is a wait.
-            other = next(iter(self._running), None)
-            if other is not None and "wait" in (kind, other.kind):
-                raise PermanentError("a wait cannot run beside another wait, spawn or step: call them in turn")
-            if name is not None and (kind, name) in self.used:
-                word = "key" if kind == "spawn" else "name"
-                raise PermanentError(
-                    f"this run already has a {kind} with the {word} {name!r}. Only the first {kind} for a {word} takes"
-                    f" effect, so give each its own {word}, such as f'page-{{number}}'"
-                )
-            if other is not None:
-                other.is_concurrent = operation.is_concurrent = True
-            elif kind == "step" and self._entering:
-                # A later run may begin the waiting step first.
-                operation.is_concurrent = True
-            self.used.add((kind, name))
-            self._running.add(operation)
-            self.failures.begin_call()
-        outside = _in_operation.set(operation)
-        try:
-            yield operation
-        except BaseException:
-            self.used.discard((kind, name))
-            raise
-        finally:
-            with self.lock:
-                self._running.remove(operation)
-                self._siblings.discard(operation)
-                self._ended += 1
-                self._next_look_s = time.monotonic() + _IDLE_S
-            self._wake_waiters(operation)
-            _in_operation.reset(outside)
-
-    def _wake_waiters(self, operation: Operation) -> None:
-        with self.lock:
-            waiters, operation.waiters = operation.waiters, []
-        for waiter in waiters:
-            if waiter.set_running_or_notify_cancel():
-                waiter.set_result(None)
-
-    @property
-    def has_operations(self) -> bool:
-        return bool(self._running)
-
-    async def wait_for(self, calls: Calls, is_awaited: Callable[[Operation], bool]) -> None:
-        """Waits until no such operation is in progress."""
-        while True:
-            with self.lock:
-                if (operation := next(filter(is_awaited, self._running), None)) is None:
-                    return
-                operation.waiters.append(ended := Future[None]())
-            if isinstance(calls, BlockingCalls):
-                ended.result()
-            else:
-                await asyncio.wrap_future(ended)
+    def operation(self, kind: str, name: str | None = None) -> AbstractContextManager[Operation]:
+        return self.operations.performing(kind, name, self.failures.begin_call)
 
     async def look_up(self, _calls: Calls, call: Identity) -> JournalEntry | None:
         """Returns the call's entry if that is settled (J1). Otherwise checks that the call may be sent (J6)."""
@@ -447,6 +215,10 @@ class Run:
                 self.journal.reach(call)
                 if is_settled(entry):
                     return entry
+        if entry is None and self.siblings.is_caller_too_late():
+            text = f"{call} would overtake the calls that the handler has made since `gather` raised a step's error"
+            logger.warning("a branch has ended: %s", text)
+            raise PermanentError(text)
         if call.type == SPAWN:
             self.spawn_errors.pop(call.name, None)
         for error in [*self.spawn_errors.values()]:
@@ -467,8 +239,7 @@ class Run:
 
     def is_left_behind(self, entry: JournalEntry) -> bool:
         """Whether the entry is a failure from inside another call, which this run does not make again (J1)."""
-        with self.lock:
-            return self.journal.is_in_settled_call(entry) and not any(one.kind == "spawn" for one in self._running)
+        return self.journal.is_in_settled_call(entry) and not self.operations.find(lambda one: one.kind == "spawn")
 
     def recorded(self, call: Identity) -> None:
         """Notes that the cluster has an entry for the call."""
@@ -500,7 +271,7 @@ class Run:
         self.is_closed = True
         # `asyncio.gather` raises while its other steps are in progress, and a retry would repeat those.
         awaits_all = isinstance(error, Exception)
-        await self.wait_for(
+        await self.operations.wait_for(
             calls, lambda one: one.can_end and (one.has_failed or one.is_pausing or (awaits_all and one.has_begun))
         )
 
@@ -591,11 +362,6 @@ class Run:
 
 def _is_recent(patch: JournalEntry) -> bool:
     return abs(time.time() - patch.start_time.seconds) < _RECENT_PATCH_S
-
-
-def refuse_in_step(verb: str) -> None:
-    if in_step.get():
-        raise PermanentError(f"a step cannot {verb}, because later runs skip the step: {verb} after it")
 
 
 def check_name(name: str) -> None:

@@ -20,9 +20,11 @@ from raftsched.client.attempt import current
 from raftsched.client.attempt.dedup import BlockingCalls, Calls, KeyBusy
 from raftsched.client.attempt.draining import Draining
 from raftsched.client.flows import sleeps, timeouts, transactions
+from raftsched.client.flows.idle_runs import IdleWatch
 from raftsched.client.flows.journal import STEP, Identity
+from raftsched.client.flows.operations import Operation, in_step, step_key
 from raftsched.client.flows.ordering import Turn
-from raftsched.client.flows.run import Operation, Run, check_name, checking, in_step, step_key
+from raftsched.client.flows.run import Run, check_name, checking
 from raftsched.client.flows.step_errors import (
     INTERRUPTED,
     rebuilt_error,
@@ -71,6 +73,7 @@ class Steps:
         self.namespace = namespace
         self.idempotency_key = idempotency_key
         self.stopped = stopped
+        self.idle_watch = IdleWatch(run)
         # By name, the number of this run's calls whose errors are in the journal.
         self.repeats: Counter[str] = Counter()
         # For a test cluster: the first error that the job's policy has kept from the handler.
@@ -90,7 +93,7 @@ class Steps:
         check_name(name)
         with checking():
             codec = StepCodec(function.func, max_bytes=MAX_STEP_RESULT_BYTES)
-        with self.run.entering():
+        with self.run.operations.entering():
             await self._enter(calls, name)
         with self.run.operation("step", name) as operation:
             await self.run.wait_for_pauses(calls)
@@ -189,7 +192,7 @@ class _Step:
             return None
         if run.order.awaits_calls:
             # Those calls must not wait for this step.
-            run.idle(operation)
+            run.operations.idle(operation)
         while not self._is_overtaken:
             try:
                 return await run.order.wait(self._calls, self._turn, is_concurrent=operation.is_concurrent)
@@ -236,7 +239,7 @@ class _Step:
         self._refuse_after_stop()
         if self._steps.block.draining and not (self._steps.must_stay or self._is_giving_up):
             await self._hand_over()
-        self._operation.has_begun = run.has_claimed = True
+        self._operation.has_begun = self._steps.idle_watch.has_claimed = True
         fields = self._fields(uses_own_key=self._steps.block.batch.has_detailed_journals)
         with checking():
             request = build(dedup_pb2.ClaimRequest, **fields, **run.lease, keep_while_unfinished=True)
@@ -347,7 +350,7 @@ class _Step:
         text = "%s has failed, with %d of %d tries used, and the next follows in %.1f s: %s"
         logger.warning(text, self._identity, used, policy.max_attempts, pause_ms / 1000, report.error)
         if self._may_suspend and not self._run.is_closed:
-            self._run.begin_pause_if_alone(operation)
+            self._run.operations.begin_pause_if_alone(operation)
         self._last_error, stored = error, stored_error(error, pause_ms, is_spared=is_spared)
         if self._records_tries:
             await self._ask(self._completion(b"", error=stored, is_retried=steps.block.batch.has_detailed_journals))
@@ -373,9 +376,8 @@ class _Step:
             await self._pause(pause_ms * _MS, is_in_place=False)
         elif journal.find(self._identity._replace(repeat=self._identity.repeat + 1)) is None:
             await self._look_for_timeout()
-            await self._pause(
-                left, is_in_place=not (self._may_suspend and self._run.begin_pause_if_alone(self._operation))
-            )
+            is_alone = self._may_suspend and self._run.operations.begin_pause_if_alone(self._operation)
+            await self._pause(left, is_in_place=not is_alone)
 
     async def _pause(self, length: timedelta, *, is_in_place: bool) -> None:
         """Returns once the pause after the current try is over, or the step gives up. Raises Suspended."""
@@ -384,7 +386,7 @@ class _Step:
         if self._cancellation is not None:
             return
         if is_in_place:
-            run.idle(operation)
+            run.operations.idle(operation)
             try:
                 await self._pause_in_place(length, is_recorded=self._steps.block.batch.has_detailed_journals)
             except asyncio.CancelledError as cancellation:
@@ -394,21 +396,21 @@ class _Step:
             return
         if await run.look_up(self._calls, call) is None:
             # If the journal has the pause, another branch may have begun a step before this run came to it.
-            await run.wait_for(self._calls, lambda other: other.has_begun and other is not operation)
+            await run.operations.wait_for(self._calls, lambda other: other.has_begun and other is not operation)
             operation.is_pausing = True
             await sleeps.check(run, call, length, self._ask)
-        run.idle(operation)
+        run.operations.idle(operation)
         self._abandon_after_handler()
 
     async def _pause_in_place(self, length: timedelta, *, is_recorded: bool = False) -> None:
         """Waits in the slot. A stop, a drain, the handler's end, or rule J19 or J20 ends the wait."""
-        run, operation = self._run, self._operation
+        run, operation, watch = self._run, self._operation, self._steps.idle_watch
         draining = Draining() if self._steps.must_stay else self._steps.block.draining
         left_s = length.total_seconds()
         if sleeps.is_clock_simulated():
             self._began_s, left_s = self._began_s - left_s, 0
         end_s = time.monotonic() + left_s
-        run.set_pause(operation, end_s if is_recorded and not self._steps.must_stay else None)
+        watch.set_pause(operation, end_s if is_recorded and not self._steps.must_stay else None)
         try:
             while not (self._is_giving_up or self._is_over or run.is_closed):
                 slice_s = max(0, min((operation.pause_end_s or end_s) - time.monotonic(), _STOP_CHECK_S))
@@ -416,11 +418,9 @@ class _Step:
                     await self._hand_over()
                 if slice_s < _STOP_CHECK_S:
                     break
-                tasks = [one.task for one in run.idle_steps()]
-                if tasks and not await timeouts.is_any_in_timeout(self._calls, tasks):
-                    run.leave_pauses()
+                await watch.look(self._calls)
         finally:
-            run.set_pause(operation, None)
+            watch.set_pause(operation, None)
         run.refuse_if_ended()
         self._abandon_after_handler()
 
@@ -458,7 +458,7 @@ class _Step:
             self._calls = blocking = BlockingCalls(self._run.calls)
             blocking.wait(send())
 
-        if not writes.defer(on_commit, partial(self._run.used.discard, ("step", self._identity.name))):
+        if not writes.defer(on_commit, partial(self._run.operations.used.discard, ("step", self._identity.name))):
             await send()
 
     async def _record_error(self, error: BaseException, *, is_last_try: bool) -> None:
@@ -486,7 +486,7 @@ class _Step:
         self._run.failures.add_step(
             error, self._identity, is_concurrent=is_concurrent, is_remembered=is_remembered, is_last_try=is_last_try
         )
-        self._run.mark_siblings(self._operation)
+        self._run.siblings.mark(self._operation)
 
     def _refuse_after_stop(self) -> None:
         if (stop := self._steps.stopped()) is not None:
