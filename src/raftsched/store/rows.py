@@ -169,6 +169,9 @@ RECLAIM_PHASE, RECLAIM_KEY = 0, slice(1, None)
 # * EXTRA_LAST_RUN_DATE: the scheduled time u64 of a named schedule's last run before its timing last changed.
 #   See state/commands/named_schedules/last_run.py.
 # * EXTRA_DORMANT_RUNS: the ids u64 of a dormant job's deferred executions; see state/rules/occurrences/dormant_runs.py.
+# * EXTRA_FORGOTTEN_UNTIL: the time u64 up to which retention may have removed the executions of ticks. Only for a
+#   recurring dependent job, and for a cancelled job whose row has lost its newest execution; see jobs/lineage.py.
+# * EXTRA_PAYLOAD_BOUNDARY: the newest execution u64 that was created before the job's payload last changed.
 WAITING = struct.Struct(">QBI")
 PAUSE = struct.Struct(">QQ")
 

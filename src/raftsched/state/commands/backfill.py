@@ -2,7 +2,8 @@
 
 The state machine never evaluates a schedule, so CreateBackfill carries the ticks as a list. They are run later by Tick,
 the leader's timer command (backfill_slices.py). A backfill omits the ticks for which the job already has an execution,
-so a tick runs once however many backfills include it. A job has at most one running backfill.
+so a tick runs once however many backfills include it. The executions of the jobs that it has replaced count too. A job
+has at most one running backfill.
 """
 
 from dataclasses import replace
@@ -21,6 +22,7 @@ from raftsched.model.errors import (
 from raftsched.state.context import ApplyContext, check_time_column
 from raftsched.state.results import BackfillChanged
 from raftsched.state.rules.creation import checks as job_checks
+from raftsched.state.rules.firing.backfill_slices import predecessors_of, search_predecessor
 from raftsched.state.rules.firing.backfills import end, exclude_ticks
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import overlap_queue
@@ -66,8 +68,11 @@ def apply_create_backfill(context: ApplyContext, command: command_pb2.CreateBack
     _write_ticks(context, number, ticks_ms)
     context.writer.put(context.tables.backfills, of_job(packed_job, number), b"")
     context.writer.put(context.tables.deadlines, keys.deadline(keys.BACKFILL, backfill.next_ms, number), b"")
-    waiting = {occurrence.scheduled_for_ms for occurrence in overlap_queue.of_job(context, packed_job)}
+    jobs = [packed_job, *predecessors_of(context, packed_job)]
+    waiting = {occurrence.scheduled_for_ms for job in jobs for occurrence in overlap_queue.of_job(context, job)}
     backfill = replace(backfill, passed_over=exclude_ticks(context, number, waiting))
+    if not backfill.search:
+        backfill = search_predecessor(context, number, backfill, packed_job)
     context.writer.put(context.tables.backfills, backfill_key(number), backfill.pack())
     if command.key:
         idempotency_keys.put(
@@ -160,11 +165,18 @@ def _check_job(
         rows.JOB_SCHEDULE
     ] != keys.pack_small_id(command.job_schedule):
         raise EtagMismatch(job=str(command.job))
-    running = _running_backfill(context, packed_job)
-    if running:
+    if running := _running_backfill(context, packed_job):
         raise JobStateForbids(
-            f"backfill {running} of the job is still running; only one can run at a time", job=str(command.job)
+            f"backfill {running[0]} of the job is still running; only one can run at a time", job=str(command.job)
         )
+    for earlier in predecessors_of(context, packed_job):
+        number, row = _running_backfill(context, earlier) or (0, None)
+        if row and row.start_ms < command.end_ms and command.start_ms < row.end_ms:
+            raise JobStateForbids(
+                f"backfill {number} of the replaced job {row.job} is still running for some of these times; wait for "
+                "it, or cancel it",
+                job=str(command.job),
+            )
     if last_ms >= undecided_from_ms(context, job_row):
         raise InvalidField(
             "includes ticks that the job's schedule has not run or skipped yet; choose an earlier end", field="end"
@@ -180,17 +192,17 @@ def _check_job(
     context.catalog.check_capacity([command.profile])
 
 
-def _running_backfill(context: ApplyContext, packed_job: bytes) -> int:
-    """Returns the id of the job's running backfill, or 0. Only its newest backfill can be running."""
+def _running_backfill(context: ApplyContext, packed_job: bytes) -> tuple[int, BackfillRow] | None:
+    """Returns the id and the row of the job's running backfill. Only its newest backfill can be running."""
     cursor = context.writer.cursor(context.tables.backfills)
     found = cursor.set_range(of_job(packed_job, keys.MAX_ID))
     if not (cursor.prev() if found else cursor.last()) or not cursor.key().startswith(
         of_job(packed_job)[: -keys.ID_BYTES]
     ):
-        return 0
+        return None
     number = id_of(cursor.key())
     (value,) = context.writer.get_all(context.tables.backfills, [backfill_key(number)])
-    return number if BackfillRow.unpack(value).state == _RUNNING else 0
+    return (number, row) if (row := BackfillRow.unpack(value)).state == _RUNNING else None
 
 
 def _idempotency_key(command: command_pb2.CreateBackfill) -> bytes:

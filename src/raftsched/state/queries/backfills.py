@@ -6,14 +6,16 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain, islice
 
+from raftsched.model import levels
 from raftsched.model.errors import StoreCorrupt
 from raftsched.model.limits import JITTER_MAX_MS
 from raftsched.state.queries.jobs import JobRecord, jitter_of
 from raftsched.state.queries.occurrences import queued_ms
 from raftsched.state.queries.pages import Page
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.environment import View
+from raftsched.store.environment import View, level_of
 from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs import lineage
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key, id_of, of_job, ticks_of
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.v1 import backfill_pb2
@@ -76,24 +78,31 @@ def _pending_ticks(view: View, backfill: int) -> Iterator[Sequence[int]]:
 def times_that_ran(view: View, job: JobRecord, start_ms: int, limit: int) -> tuple[set[int], int]:
     """Returns the scheduled times that a backfill from `start_ms` on need not run, as a set and a cutoff.
 
-    The set has the times in the job's overlap queue, and those of up to `limit` of its newest executions. If the search
-    reaches an execution that retention has removed, all times up to the cutoff count as run. The cutoff is then the
-    firing time of the oldest execution read (MAX_MS if none was), plus the time by which jitter fires the job early.
-    Otherwise the cutoff is 0.
+    The set has the times in the overlap queues of the job and its predecessors, and those of up to `limit` of their
+    newest executions. All times up to the cutoff count as run, because retention has removed executions before it. This
+    mirrors the search in rules/firing/backfill_slices.py.
     """
     execution_key, packed_job = keys.pack_id(job.row.last_execution), keys.pack_id(job.id)
-    ran = set(queued_ms(view, packed_job))
-    fired_ms = keys.MAX_MS
+    earlier = [*lineage.of_job(view, packed_job)] if level_of(view) >= levels.REMEMBERED_TICKS else []
+    ran = set(queued_ms(view, packed_job)).union(*(queued_ms(view, one.packed_job) for one in earlier))
+    fired_ms, cutoff_ms = keys.MAX_MS, 0
     for _ in range(limit):
-        if execution_key == keys.NO_EXECUTION or fired_ms + JITTER_MAX_MS < start_ms:
+        if fired_ms + JITTER_MAX_MS < start_ms:
             break
+        if execution_key == keys.NO_EXECUTION:
+            if not earlier:
+                break
+            one = earlier.pop(0)
+            packed_job, fired_ms, cutoff_ms = one.packed_job, one.replaced_ms, max(cutoff_ms, one.forgotten_ms)
+            execution_key = one.job_row[rows.JOB_LAST_EXECUTION] if one.job_row else keys.NO_EXECUTION
+            continue
         execution_row = ExecutionReader(view).get(execution_key)
         if execution_row is None or execution_row[rows.EXECUTION_JOB] != packed_job:
-            return ran, fired_ms + _early_by(job)
+            return ran, max(cutoff_ms, fired_ms + _early_by(job))
         fired_ms = keys.unpack_id(execution_row[rows.EXECUTION_FIRED_MS])
         ran.add(keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]))
         execution_key = execution_row[rows.EXECUTION_PREVIOUS]
-    return ran, 0
+    return ran, cutoff_ms
 
 
 def _early_by(job: JobRecord) -> int:

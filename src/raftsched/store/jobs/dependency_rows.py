@@ -224,7 +224,7 @@ class Kept:
 
     `count` is the number of instances that count towards the limit. `dropped_until_ms` is the latest scheduled time of
     a dropped instance, and `dropped_ms` is the time of the last drop. Together they keep a late outcome from creating a
-    dropped instance again.
+    dropped instance again. In a successor, `dropped_until_ms` also covers the ticks that its predecessors have run.
     """
 
     count: int = 0

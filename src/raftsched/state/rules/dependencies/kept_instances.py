@@ -15,9 +15,10 @@ Every dead letter can keep one instance aside, so their number is unbounded, and
 job's instances.
 """
 
+from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
-from raftsched.state.rules.dependencies import result_readers
+from raftsched.state.rules.dependencies import past_ticks, result_readers
 from raftsched.state.rules.dependencies.excluded_upstreams import is_cancelled
 from raftsched.state.rules.dependencies.instance_rows import (
     FINAL_STATES,
@@ -57,13 +58,17 @@ _WITHOUT_RUN = frozenset(Outcome(ended, 0).pack() for ended in (Ended.EXCLUDED, 
 def begin(context: ApplyContext, job: DependentJob, instance_ms: int, opens_ms: int) -> Place | None:
     """Counts a new instance towards the bound, dropping old instances if necessary, and returns its Place.
 
-    Returns None if the instance may have existed and been dropped, since creating it again could run its tick twice.
-    That concerns every tick up to the newest dropped one. Such a tick is still accepted if the job has no execution for
-    it, and it fired upstream (at `opens_ms`) only after the last drop, as happens in a catch-up.
+    Returns None if creating the instance could run its tick twice. That concerns every tick up to the newest that was
+    dropped, or that a predecessor has run. Such a tick is still accepted if it is known not to have run, and it fired
+    upstream (at `opens_ms`) only after the last drop, as happens in a catch-up.
     """
     kept = _kept(context, job.packed_job)
     if instance_ms <= kept.dropped_until_ms:
-        if _has_started(context, job, instance_ms):
+        if (past := past_ticks.of_tick(context, job, instance_ms)) == past_ticks.Past.RUN:
+            return None
+        if past == past_ticks.Past.FORGOTTEN:
+            # The downstreams may have run the tick too, so the skip must not create an instance there.
+            _skip_dropped(context, job, instance_ms, 0)
             return None
         if opens_ms <= kept.dropped_ms:
             _skip_dropped(context, job, instance_ms, opens_ms)
@@ -75,6 +80,15 @@ def begin(context: ApplyContext, job: DependentJob, instance_ms: int, opens_ms: 
         _drop_oldest(context, job, kept)
     _save_kept(context, job, kept)
     return Place.LATE if instance_ms <= kept.passed_ms else Place.RECENT
+
+
+def inherit_ticks(context: ApplyContext, packed_job: bytes) -> None:
+    """Makes `begin` check a new successor's ticks, up to the latest that its predecessors have run."""
+    job = load(context, packed_job) if context.level >= levels.REMEMBERED_TICKS else None
+    if job and job.wait.recurring and (latest_ms := past_ticks.latest_inherited_ms(context, packed_job)):
+        kept = _kept(context, packed_job)
+        kept.dropped_until_ms = max(kept.dropped_until_ms, latest_ms)
+        _save_kept(context, job, kept)
 
 
 def _placed_until_ms(context: ApplyContext, packed_job: bytes, kept: Kept) -> int:
@@ -160,13 +174,6 @@ def _skip_dropped(context: ApplyContext, job: DependentJob, instance_ms: int, op
     is_paused = job.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED_PAUSED
     if record_skipped(context, job, instance_ms, execution_pb2.SKIP_REASON_PAUSED if is_paused else UPSTREAM):
         propagate(context, job, instance_ms, Ended.SKIPPED, opens_ms)
-
-
-def _has_started(context: ApplyContext, job: DependentJob, instance_ms: int) -> bool:
-    """Whether the job has an execution for this scheduled time."""
-    prefix = keys.extra_out_of_order(job.packed_job, instance_ms, b"")
-    cursor = context.writer.cursor(context.tables.extras)
-    return bool(cursor.set_range(prefix)) and cursor.key().startswith(prefix)
 
 
 def close(context: ApplyContext, packed_job: bytes, instance_ms: int) -> int:

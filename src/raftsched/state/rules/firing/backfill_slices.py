@@ -1,12 +1,13 @@
 """Advances a backfill, which runs a job's past ticks on request, by one slice each time its timer expires.
 
 The timer is a row of the `deadlines` table, which the leader's periodic Tick command processes. A backfill has two
-phases. The first searches the job's history, and excludes the ticks that already have an execution. The second fires
-the remaining ticks one at a time, `interval_ms` apart.
+phases. The first searches the history of the job and of the jobs that it has replaced, and excludes the ticks that
+already have an execution. The second fires the remaining ticks one at a time, `interval_ms` apart.
 """
 
 from dataclasses import replace
 
+from raftsched.model import levels
 from raftsched.model.limits import JITTER_MAX_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.dependencies import workflows
@@ -14,7 +15,7 @@ from raftsched.state.rules.firing.backfills import chunks, end, exclude_ticks, e
 from raftsched.state.rules.jobs import completed_pause
 from raftsched.state.rules.occurrences import overlap, predecessor_runs
 from raftsched.store import keys, rows
-from raftsched.store.jobs import declared_keys, job_table
+from raftsched.store.jobs import declared_keys, job_table, lineage
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key, ticks_key
 from raftsched.store.jobs.declarations import get_declaration
 from raftsched.v1 import backfill_pb2, execution_pb2
@@ -42,6 +43,21 @@ def advance(context: ApplyContext, deadline: bytes) -> None:
         _fire(context, number, backfill, packed_job, job_row)
 
 
+def predecessors_of(context: ApplyContext, packed_job: bytes) -> list[bytes]:
+    """Returns the replaced jobs whose runs a backfill of this job does not repeat."""
+    found = lineage.of_job(context.writer, packed_job) if context.level >= levels.REMEMBERED_TICKS else ()
+    return [one.packed_job for one in found if one.job_row]
+
+
+def search_predecessor(context: ApplyContext, number: int, backfill: BackfillRow, packed_job: bytes) -> BackfillRow:
+    """Moves a search that has passed all executions of `packed_job` to those of its predecessor, if there are any."""
+    if context.level < levels.REMEMBERED_TICKS:
+        return backfill
+    execution, replaced_ms, forgotten_ms = lineage.earlier_history(context.writer, packed_job)
+    passed_over = backfill.passed_over + (exclude_ticks_until(context, number, forgotten_ms) if forgotten_ms else 0)
+    return replace(backfill, search=execution, searched_ms=replaced_ms or backfill.searched_ms, passed_over=passed_over)
+
+
 def _search(context: ApplyContext, number: int, backfill: BackfillRow, packed_job: bytes) -> None:
     """Reads part of the job's history, newest first, and excludes the ticks that have an execution.
 
@@ -50,9 +66,10 @@ def _search(context: ApplyContext, number: int, backfill: BackfillRow, packed_jo
     """
     ran: set[int] = set()
     execution, searched_ms, passed = backfill.search, backfill.searched_ms, 0
+    jobs, searched_job = {packed_job, *predecessors_of(context, packed_job)}, None
     for _ in range(SEARCH_AT_ONCE):
         execution_row = context.executions.get(keys.pack_id(execution))
-        if execution_row is None or execution_row[rows.EXECUTION_JOB] != packed_job:
+        if execution_row is None or execution_row[rows.EXECUTION_JOB] not in jobs:
             # Retention has deleted the older executions. No tick may run twice, so every tick that was due when the
             # oldest remaining execution fired is assumed to have run.
             early_ms = context.catalog.profile(keys.pack_small_id(backfill.profile)).early_by(backfill.job)
@@ -61,17 +78,18 @@ def _search(context: ApplyContext, number: int, backfill: BackfillRow, packed_jo
             break
         searched_ms = keys.unpack_id(execution_row[rows.EXECUTION_FIRED_MS])
         ran.add(keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]))
-        execution = (
-            keys.unpack_id(execution_row[rows.EXECUTION_PREVIOUS])
-            if searched_ms + JITTER_MAX_MS >= backfill.start_ms
-            else 0
-        )
-        if not execution:
+        if searched_ms + JITTER_MAX_MS < backfill.start_ms:
+            execution = 0
+            break
+        if not (execution := keys.unpack_id(execution_row[rows.EXECUTION_PREVIOUS])):
+            searched_job = execution_row[rows.EXECUTION_JOB]
             break
     # These reads cost as much as writes, so they count against the limit on one command's work; see row_budget.py.
     context.writer.written_rows += len(ran)
     passed += exclude_ticks(context, number, ran)
     backfill = replace(backfill, search=execution, searched_ms=searched_ms, passed_over=backfill.passed_over + passed)
+    if searched_job:
+        backfill = search_predecessor(context, number, backfill, searched_job)
     _schedule_slice(context, number, backfill, context.now_ms)
 
 

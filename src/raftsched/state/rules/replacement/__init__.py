@@ -32,7 +32,8 @@ lists it again, it loses its flag and does not run again.
 Invariants:
 
 1. A name has at most one current job or workflow. A retired job is never current, so its name is free at once.
-2. Each tick of a schedule belongs to the predecessor or to the successor, never to both.
+2. Each tick belongs to the predecessor or to the successor, never to both. `dependencies/past_ticks.py` sees to that
+   for the ticks of upstreams, and `firing/backfill_slices.py` for backfills.
 3. A retired job rejects triggers, backfills, and changes of its schedule or name.
 4. A retirement waits for every execution that a worker has begun.
 5. Until the predecessor is cancelled, its executions count against the successor's overlap policy.

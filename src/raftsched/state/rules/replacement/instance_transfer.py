@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from functools import cache
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.dependencies import instances
+from raftsched.state.rules.dependencies import instances, kept_instances
 from raftsched.state.rules.occurrences import overlap_queue, skipped
 from raftsched.state.rules.replacement import upstream_successors
 from raftsched.state.rules.replacement.upstream_successors import PendingTicks, unstarted
@@ -45,10 +45,13 @@ def transfer_instances(context: ApplyContext, packed_job: bytes, successor: byte
 
     If the successor has an additional recurring upstream, the instances are recorded as skipped instead. That upstream
     may already have finished those ticks, so the successor would wait forever.
+
+    The successor does not run the ticks that the job has started, whichever upstream reports them later.
     """
     writer, tables = context.writer, context.tables
     old, new = _wait(context, packed_job), _wait(context, successor)
     if old is None or not old.recurring:
+        kept_instances.inherit_ticks(context, successor)
         return
     counted = {retirement_flags.successor_of(writer, key): key for key in id_columns.split_ids(old.upstreams)}
     counted |= {key: key for key in id_columns.split_ids(old.upstreams)}
@@ -64,6 +67,8 @@ def transfer_instances(context: ApplyContext, packed_job: bytes, successor: byte
     for one in overlap_queue.of_job(context, packed_job):
         overlap_queue.remove(context, packed_job, one.place)
     _transfer_unstarted(context, packed_job, successor, old_upstream_of, missed)
+    # The unstarted instances are known not to have run, so only the outcomes after them are checked.
+    kept_instances.inherit_ticks(context, successor)
     for work in missed:
         instances.notify(context, successor, work)
 

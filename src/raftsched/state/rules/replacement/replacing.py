@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules.dependencies import kept_instances
 from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.occurrences import catch_up, overlap, overlap_queue, skipped, start_deadline
 from raftsched.state.rules.replacement import instance_transfer, overlap_links, retired, retirement
@@ -91,7 +92,9 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
         if job_name := rows.job_name(new_jobs[packed_job]):
             overlap_links.link_by_name(context, declared.namespace, job_name, packed_job)
     for packed_job, job_row in jobs.items() if is_single else ():
-        if job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
+        if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+            kept_instances.inherit_ticks(context, keys.pack_id(created[0]))
+        else:
             instance_transfer.transfer_instances(context, packed_job, keys.pack_id(created[0]), newest_job)
     return ended
 

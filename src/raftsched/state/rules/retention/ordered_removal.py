@@ -11,6 +11,7 @@ import numpy as np
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
+from raftsched.state.rules.dependencies import past_ticks
 from raftsched.state.rules.executions.gaps import Gaps
 from raftsched.state.rules.retention.ages import is_closed
 from raftsched.state.rules.retention.candidates import Candidates
@@ -101,6 +102,7 @@ class OrderedRemoval:
         siblings = order[candidates.jobs[order].searchsorted(gone["job"])]
         self._gaps.write()
         self._leave_tombstones(gone, siblings)
+        past_ticks.on_executions_removed(context, gone)
         remove_executions(context, gone, sweeps=False)
         is_last = (candidates.newest[siblings] == gone.ids) & candidates.is_closed[siblings]
         self._remove_jobs(gone.where(is_last))

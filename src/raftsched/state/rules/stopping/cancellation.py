@@ -7,6 +7,7 @@ running executions.
 from collections.abc import Container
 from typing import NamedTuple
 
+from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
@@ -23,7 +24,7 @@ from raftsched.state.rules.occurrences import catch_up, outages, overlap, predec
 from raftsched.store import keys, rows
 from raftsched.store.executions import families, journals
 from raftsched.store.executions.batch import ExecutionBatch
-from raftsched.store.jobs import job_table, retirement_flags, schedule_records
+from raftsched.store.jobs import job_table, lineage, retirement_flags, schedule_records
 from raftsched.store.jobs.backfill_rows import running_backfills
 from raftsched.store.jobs.retired_replays import takes_replays
 from raftsched.store.meta import meta_keys
@@ -85,6 +86,9 @@ def set_cancelled(context: ApplyContext, packed_job: bytes, job_row: bytes) -> N
     # Retention deletes a cancelled job when it deletes the execution that the job's row refers to. The row must
     # therefore refer to an execution that still exists.
     newest = gaps.newest_left(context, packed_job, job_row[rows.JOB_LAST_EXECUTION])
+    if job.schedule and newest != job_row[rows.JOB_LAST_EXECUTION] and context.level >= levels.REMEMBERED_TICKS:
+        # The history no longer shows that executions are missing, which a successor must know.
+        lineage.forget_until(context.writer, packed_job, context.now_ms)
     value = rows.changed_job(job_row, state=rows.JOB_CANCELLED, last_execution=newest, cancelled_ms=context.now_ms)
     job_table.put(context.writer, packed_job, value)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_CANCELLED, packed_job, job_row)

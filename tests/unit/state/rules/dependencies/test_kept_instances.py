@@ -143,3 +143,28 @@ def test_a_job_with_an_overlap_queue_can_be_paused_after_its_upstreams_are_gone(
     assert (world.state(below), world.times(below)) == (rows.JOB_BLOCKED_PAUSED, minutes[:1])
     resume(world, below)
     assert (world.state(below), world.times(below)) == (UPSTREAM_FAILED, minutes[:2])
+
+
+def test_retention_does_not_make_a_dropped_instance_run_again(world: Graph, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(kept_instances, "KEPT_INSTANCES_MAX", 3)
+    ticks = recurring(world)
+    (late,) = world.node.create(
+        every_ms=MINUTE_MS, due_ms=world.node.now_ms + MINUTE_MS, catch_up=CATCH_UP_ALL, overlap=ALLOW
+    )
+    (either,) = world.create([[]], outside={0: [ticks, late]}, rules={0: ANY_SUCCESS})
+    (after,) = world.create([[]], outside={0: [either]}, rules={0: ALL_DONE})
+    pause(world, late)
+    minutes = []
+    for _ in range(8):
+        minutes.append(tick(world, ticks))
+        world.run_all()
+    world.node.advance(2_000)
+    world.node.reclaim_all(age_ms=1_000)
+    assert not [key for key, row in world.node.table("executions") if rows.ExecutionRow.unpack(row).job == either]
+    newest = [world.node.job(job).last_execution for job in (either, after)]
+    resume(world, late)
+    while world.fired(late) < len(minutes):
+        world.node.advance(1_000)
+        world.run_all()
+    assert [world.node.job(job).last_execution for job in (either, after)] == newest
+    world.node.check()
