@@ -176,6 +176,8 @@ class JobKeys(Trees):
         if spec.max_delay is not None:
             time_ms = min(time_ms, job.created_ms + ms(spec.max_delay))
         job.spec = spec
+        for one in job.executions:
+            one.is_before_change = one not in job.unfinished
         if not job.has_fired:
             job.next_ms = time_ms
         for one in job.unfinished:

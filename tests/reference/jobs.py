@@ -41,6 +41,7 @@ class Backfill:
     next_ms: int
     # RUNNING, DONE or CANCELLED.
     state: str = "RUNNING"
+    span_ms: tuple[int, int] = (0, 0)
 
 
 # The signal that a sleep waits for. Nobody can send it.
@@ -194,6 +195,8 @@ class Execution:
     queued_ms: int = 0
     fired_ms: int = 0
     is_backfilled: bool = False
+    # Its job's payload has changed since it fired.
+    is_before_change: bool = False
     # A trigger has started it, or the dead letter that it replays.
     is_triggered: bool = False
     is_replay: bool = False

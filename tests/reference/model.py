@@ -249,6 +249,8 @@ class Model:
         # A job that is due keeps its time, unless the new one lies in the future.
         if spec.delay != job.spec.delay and (spec.delay or job.next_ms > self.now_ms):
             job.next_ms = self.now_ms + ms(spec.delay)
+        for one in job.executions:
+            one.is_before_change |= spec.payload != job.spec.payload
         job.spec = spec
         if spec.overlap != "QUEUE":
             self.drop_queued(job)
@@ -274,11 +276,25 @@ class Model:
             ticks_ms.append(tick_ms)
         return ticks_ms
 
+    def lineage(self, job: Job) -> list[Job]:
+        """Returns the jobs that it has replaced, newest first. Of those that are gone, only the first job is listed."""
+        found = []
+        while job := next((one for one in self.jobs.values() if one.replaced_by is job), None):
+            found.append(job)
+        return [one for one in found if not one.is_gone or one is found[-1]]
+
+    def is_backfilled_by_predecessor(self, job: Job, span_ms: tuple[int, int]) -> bool:
+        running = [one.backfill.span_ms for one in self.lineage(job) if one.is_backfilling]
+        return any(start_ms < span_ms[1] and span_ms[0] < end_ms for start_ms, end_ms in running)
+
     def create_backfill(self, job: Job, number: int, ticks_ms: list[int], interval_ms: int) -> None:
-        ran = {one.time_ms for one in (*job.executions, *job.queued)}
-        # Behind a removed execution, the cluster does not know which ticks have run.
-        later_ms = [*(one.fired_ms for one in job.executions), self.now_ms][1:]
-        unknown_ms = max((at for one, at in zip(job.executions, later_ms, strict=True) if one.is_removed), default=0)
+        ran, unknown_ms, until_ms = set(), 0, self.now_ms
+        for owner in (job, *self.lineage(job)):
+            ran |= {one.time_ms for one in (*owner.executions, *owner.queued)}
+            # Behind a removed execution, the cluster does not know which ticks have run.
+            later_ms = [*(one.fired_ms for one in owner.executions), until_ms][1:]
+            removed_ms = [at for one, at in zip(owner.executions, later_ms, strict=True) if one.is_removed]
+            unknown_ms, until_ms = max(unknown_ms, *removed_ms, until_ms if owner.is_gone else 0), owner.created_ms
         left = [tick_ms for tick_ms in ticks_ms if tick_ms not in ran and tick_ms > unknown_ms]
         job.backfill = Backfill(number, left, interval_ms, self.now_ms, "RUNNING" if left else "DONE")
 
@@ -552,6 +568,8 @@ class Model:
         key = time_ms if upstream.recurs else ONCE
         if (key, end, number, job.spec.rule) == (ONCE, "skipped", 0, "NONE_FAILED"):
             end = "failed" if self._has_held_failure(upstream, ONCE) else end
+        if key != ONCE and key not in job.outcomes and not job.workflow and self._has_predecessor_run(job, key):
+            return
         is_forgotten = key != ONCE and job.has_finished_tick(key) and not self._awaits_backfill(job, key)
         if may_begin and is_forgotten and not self._has_pending_notification(job, key):
             # Both a replaced upstream and its successor have had this tick.
@@ -564,6 +582,9 @@ class Model:
         if may_begin or key == ONCE or key in job.outcomes:
             job.outcomes.setdefault(key, {})[upstream], job.outcome_numbers[key, upstream] = end, number
             self.evaluate(job)
+
+    def _has_predecessor_run(self, job: Job, time_ms: int) -> bool:
+        return any(one.time_ms == time_ms for old in self.lineage(job) for one in (*old.executions, *old.queued))
 
     def _awaits_backfill(self, job: Job, time_ms: int) -> bool:
         """Whether an error step has counted a tick that an upstream missed without an execution."""

@@ -279,8 +279,10 @@ def backfill_job(world: World, step: Step) -> None:
     # At a lower priority, its runs would be exempt from the equal shares of rule 8.
     priority = world.seen.jobs[job.id].priority
     response = attempt(client.create_backfill, key, *map(moment, span_ms), interval=interval_s, priority=priority)
-    if expect(response, bool(ticks_ms) and not (job.is_cancelled or job.is_retired or job.is_backfilling), 0):
+    is_busy = job.is_backfilling or model.is_backfilled_by_predecessor(job, span_ms)
+    if expect(response, bool(ticks_ms) and not (job.is_cancelled or job.is_retired or is_busy), 0):
         model.create_backfill(job, response.id, ticks_ms, 1_000 * interval_s)
+        job.backfill.span_ms = span_ms
         step.is_audited = True
 
 

@@ -40,11 +40,11 @@ class Search:
         return {*filterfalse(self.matches, jobs), *filterfalse(self.matches, executions)}
 
     def _payload_of(self, one: Execution) -> str:
-        """An update keeps the old payload only for unfinished executions, and the model does not record which."""
-        if one.has_own_payload or one.state not in ENDS:
+        """An update keeps the old payload only for unfinished executions, and the others then show none."""
+        if one.has_own_payload or one.state not in ENDS or not one.is_before_change:
             return one.payload
         previews = {found.id: found.payload_preview for found in _executions(self.world, job=one.job.id)}
-        if previews[one.id] not in (one.payload, one.job.spec.payload):
+        if previews[one.id] not in (one.payload, ""):
             raise RuleBroken(9, f"execution {one.id} of {one.job} shows the payload {previews[one.id]}")
         return previews[one.id]
 

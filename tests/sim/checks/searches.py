@@ -15,7 +15,7 @@ from raftsched.state.queries.search import executions, jobs
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs import job_table, key_rows
+from raftsched.store.jobs import job_table, key_rows, payloads
 from raftsched.store.jobs.step_names import step_name
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.sim.world.timeline import Violation
@@ -89,6 +89,8 @@ def _check_executions(view: View, stored: dict[int, tuple[rows.ExecutionRow, byt
         for one, (_, row) in stored.items()
         if row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD
     }
+    replaced = [one for one, (row, _) in stored.items() if payloads.is_before_change(view, keys.pack_id(row.job), one)]
+    own = dict.fromkeys(replaced, b"") | own
     field, part, has_part = _drawn_contents(view, rng, like.job, own.get(model))
     conditions[field] = (part, lambda one, row: has_part(row.job, settings(one).handler, own.get(one)))
     chosen = dict(rng.sample(list(conditions.items()), rng.randint(1, 3)))

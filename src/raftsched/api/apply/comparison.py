@@ -15,6 +15,7 @@ from raftsched.api.apply import differences
 from raftsched.api.apply.plans import PlanContext
 from raftsched.api.jobs.convert import CommandBuilder, refuse_output_fields
 from raftsched.api.jobs.messages import comparable_message, job_message, timestamp
+from raftsched.api.jobs.old_runs import check_payload_change
 from raftsched.api.jobs.update import update_command
 from raftsched.common.schedule_owners import is_named_schedule
 from raftsched.inputs import delays, validate
@@ -210,6 +211,8 @@ class Comparison:
             # is rejected. The state machine checks this too, but by then other resources of the request would already
             # have changed.
             check_payloads_kept(stored.id, self._count_payload_users(ctx), self._stored.row.payload_bytes)
+        if update and update.changes_payload:
+            check_payload_change(ctx.view, self._stored)
         return update or command_pb2.UpdateJob(job=stored.id, etag=stored.etag)
 
     def _count_payload_users(self, ctx: PlanContext) -> int:

@@ -12,6 +12,7 @@ from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.messages import job_message, listed_job, timestamp
 from raftsched.api.jobs.names import resolve_job
 from raftsched.api.jobs.new_schedules import future_or_now_ms
+from raftsched.api.jobs.old_runs import check_payload_change
 from raftsched.api.jobs.removed import removed_success
 from raftsched.api.jobs.update import check_identity_kept, update_command
 from raftsched.api.ports import Core
@@ -87,6 +88,8 @@ class JobLifecycle:
                 update = command_pb2.UpdateJob(job=stored.id, etag=stored.etag)
             elif request.etag and request.etag != stored.etag:
                 raise EtagMismatch(field="etag", job_id=str(request.job.id))
+            if update.changes_payload and record.row.last_execution:
+                await asyncio.to_thread(self._check_payload_change, record)
             if update.changes_schedule:
                 await wait_for_ticks(self._gate, [stored.id], self._wall_ms, context)
             command = command_pb2.Command(update_job=update, once=request_once, naming=naming)
@@ -98,6 +101,10 @@ class JobLifecycle:
                 continue
             return job_pb2.UpdateJobResponse(job=job, index=self._gate.response_index)
         raise EtagMismatch("other callers keep changing the job; try again", job_id=str(request.job.id))
+
+    def _check_payload_change(self, record: JobRecord) -> None:
+        with self._core.store.read() as view:
+            check_payload_change(view, record)
 
     async def _update(
         self, record: JobRecord, stored: job_pb2.Job, request: job_pb2.UpdateJobRequest

@@ -8,6 +8,7 @@ same steps to pass a schedule from a job to its successor.
 from collections.abc import Sequence
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import EtagMismatch, InvalidField, JobStateForbids, NameTaken
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.schedule import next_interval_tick
@@ -309,6 +310,8 @@ def _executions_using_job_payload(context: ApplyContext, packed_job: bytes, job_
 
 def _change_payload(context: ApplyContext, packed_job: bytes, job_row: bytes, payload: bytes) -> bytes:
     payloads.replace(context.writer, packed_job, payload)
+    if job_row[rows.JOB_LAST_EXECUTION] != keys.NO_EXECUTION and context.level >= levels.PAYLOAD_BOUNDARIES:
+        payloads.set_boundary(context.writer, packed_job, job_row[rows.JOB_LAST_EXECUTION])
     return rows.changed_job(job_row, payload_bytes=len(payload))
 
 

@@ -38,6 +38,17 @@ def replace(writer: Writer, packed_job: bytes, payload: bytes) -> None:
         delete(writer, writer.tables.payloads, packed_job)
 
 
+def set_boundary(writer: Writer, packed_job: bytes, execution_key: bytes) -> None:
+    """Records that the job's executions up to this one were created with an earlier payload."""
+    writer.put(writer.tables.extras, keys.extra(packed_job, keys.EXTRA_PAYLOAD_BOUNDARY), execution_key)
+
+
+def is_before_change(reader: Reader, packed_job: bytes, execution: int) -> bool:
+    """Whether the execution was created before its job's payload last changed."""
+    boundary = reader.get(reader.tables.extras, keys.extra(packed_job, keys.EXTRA_PAYLOAD_BOUNDARY))
+    return boundary is not None and execution <= keys.unpack_id(boundary)
+
+
 def put(writer: Writer, table: Table, key: bytes, payload: bytes) -> None:
     writer.put(table, key, payload)
     _update_digest(writer, table, key, payload)

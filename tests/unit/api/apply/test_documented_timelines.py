@@ -100,7 +100,7 @@ async def test_a_job_is_pruned_with_its_downstream(api: Api, sdk: Client) -> Non
     assert timeline.at("08:30") == []
 
 
-async def test_a_successor_with_a_new_upstream_runs_a_tick_again(api: Api, sdk: Client) -> None:
+async def test_a_successor_with_a_new_upstream_does_not_run_a_tick_again(api: Api, sdk: Client) -> None:
     timeline, roots, mail = Timeline(api), [scheduled("load"), scheduled("clean")], downstream("mail", "report")
     await outcomes(sdk, [*roots, downstream("report", "load"), mail])
     assert timeline.at("08:10") == ["clean#2 08:10", "load#1 08:10"]
@@ -108,5 +108,6 @@ async def test_a_successor_with_a_new_upstream_runs_a_tick_again(api: Api, sdk: 
     await outcomes(sdk, [*roots, downstream("report", "clean"), mail])
     assert timeline.at("08:13", finish="report#3 08:10") == ["mail#6 08:10"]
     assert timeline.at("08:14", finish="mail#6 08:10") == []
-    assert timeline.at("08:15", finish="clean#2 08:10") == ["report#5 08:10"]
-    assert timeline.at("08:16", finish="report#5 08:10") == ["mail#6 08:10"]
+    assert timeline.at("08:15", finish="clean#2 08:10") == []
+    assert timeline.at("08:20") == ["clean#2 08:20", "load#1 08:20"]
+    assert timeline.at("08:21", finish="clean#2 08:20") == ["report#5 08:20"]

@@ -325,9 +325,7 @@ async def test_a_pruned_one_off_workflow_finishes_a_run_whose_replay_waits(api: 
 
 
 @pytest.mark.parametrize("is_cancelled", [False, True])
-async def test_a_downstream_repeats_a_tick_with_a_successor_only_if_its_rule_is_met_again(
-    api: Api, sdk: Client, is_cancelled: bool
-) -> None:
+async def test_neither_a_successor_nor_its_downstream_repeats_a_tick(api: Api, sdk: Client, is_cancelled: bool) -> None:
     slow, other = replace(A, name="slow", queue="slow"), replace(A, name="other", handler="other")
     join = downstream("c", "a", "other", rule=ALL_DONE)
     await outcomes(sdk, [A, slow, other, join])
@@ -338,7 +336,7 @@ async def test_a_downstream_repeats_a_tick_with_a_successor_only_if_its_rule_is_
     if is_cancelled:
         await sdk.cancel("other")
     api.core.succeed(api.core.lease(api.core.open_session(queues=("slow",)), ("slow",)))
-    assert run_all(api) == [("a", 60), *[("c", 60)] * is_cancelled]
+    assert run_all(api) == []
 
 
 @pytest.mark.parametrize(("is_begun", "ran"), [(False, []), (True, ["load", "mail"])])

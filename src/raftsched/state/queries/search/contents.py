@@ -14,7 +14,7 @@ from raftsched.state.queries.jobs import get_profile
 from raftsched.store import keys, rows
 from raftsched.store.environment import Table, View
 from raftsched.store.files import large_values
-from raftsched.store.jobs import job_table, key_rows, movable_payloads
+from raftsched.store.jobs import job_table, key_rows, movable_payloads, payloads
 from raftsched.store.jobs.step_names import jobs_between_workflows, step_name
 from raftsched.v1 import execution_pb2, job_pb2
 
@@ -42,7 +42,7 @@ def job_preview(view: View, job: int) -> str:
 
 
 def execution_preview(view: View, execution: int, execution_row: bytes) -> str:
-    """Returns the preview of the payload that the execution runs with."""
+    """Returns the preview of the payload that the execution runs with; empty if that is no longer stored."""
     return _preview(view, *place_of_payload(view, execution, execution_row))
 
 
@@ -51,9 +51,11 @@ def _preview(view: View, table: Table, key: bytes) -> str:
 
 
 def place_of_payload(view: View, execution: int, execution_row: bytes) -> tuple[Table, bytes]:
+    """Returns the table and key of the execution's payload. No row has that key if an update has replaced it."""
     if execution_row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD:
         return view.tables.execution_payloads, movable_payloads.key_of(view, keys.pack_id(execution))
-    return view.tables.payloads, execution_row[rows.EXECUTION_JOB]
+    packed_job = execution_row[rows.EXECUTION_JOB]
+    return view.tables.payloads, keys.NO_JOB if payloads.is_before_change(view, packed_job, execution) else packed_job
 
 
 def parts_of(view: View, table: Table, key: bytes) -> Iterator[bytes]:

@@ -4,6 +4,7 @@ A job that was due and is still due keeps its position in the due index or the r
 sends all the time would never reach the front of a backlog.
 """
 
+from raftsched.model import levels
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
@@ -34,6 +35,7 @@ def replace(context: ApplyContext, replaced: list[Occupant], values: JobColumns,
         job_table.put(writer, packed_job, job_row := head + values.labels[at])
         context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, packed_job, job_row)
         payloads.replace(writer, packed_job, payload)
+        _move_payload_boundary(context, packed_job, one)
         if at in values.delayed:
             writer.put(tables.extras, keys.extra(packed_job, keys.EXTRA_DELAYED), keys.pack_id(due_ms))
         else:
@@ -47,6 +49,15 @@ def replace(context: ApplyContext, replaced: list[Occupant], values: JobColumns,
             overlap.policy_changed(context, packed_job, one.job_row, job_row)
     traces.forget(context, trace_rows.OF_JOB, packed_jobs)
     traces.keep(context, trace_rows.OF_JOB, packed_jobs, values.traces)
+
+
+def _move_payload_boundary(context: ApplyContext, packed_job: bytes, one: Occupant) -> None:
+    """Records that the new payload is that of the waiting execution, and of no earlier one."""
+    waiting = one.execution_row
+    earlier = waiting[rows.EXECUTION_PREVIOUS] if waiting else one.job_row[rows.JOB_LAST_EXECUTION]
+    was_updated = waiting and waiting[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD
+    if (earlier != keys.NO_EXECUTION or was_updated) and context.level >= levels.PAYLOAD_BOUNDARIES:
+        payloads.set_boundary(context.writer, packed_job, earlier)
 
 
 def _move_due_entry(context: ApplyContext, packed_job: bytes, before: bytes, job_row: bytes) -> None:
