@@ -9,6 +9,7 @@ import math
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable
 from dataclasses import replace
+from itertools import pairwise
 from typing import NamedTuple
 
 from raftsched.client import JobSpec
@@ -568,8 +569,14 @@ class Model:
         key = time_ms if upstream.recurs else ONCE
         if (key, end, number, job.spec.rule) == (ONCE, "skipped", 0, "NONE_FAILED"):
             end = "failed" if self._has_held_failure(upstream, ONCE) else end
-        if key != ONCE and key not in job.outcomes and not job.workflow and self._has_predecessor_run(job, key):
-            return
+        if key != ONCE and key not in job.outcomes and not job.workflow:
+            if self._has_predecessor_run(job, key):
+                return
+            if self._may_predecessor_have_run(job, key):
+                if may_begin and key not in job.skipped and not job.is_cancelled:
+                    self.counts[job.spec.namespace, "skipped"] += 1
+                    job.skipped.add(key)
+                return
         is_forgotten = key != ONCE and job.has_finished_tick(key) and not self._awaits_backfill(job, key)
         if may_begin and is_forgotten and not self._has_pending_notification(job, key):
             # Both a replaced upstream and its successor have had this tick.
@@ -584,7 +591,20 @@ class Model:
             self.evaluate(job)
 
     def _has_predecessor_run(self, job: Job, time_ms: int) -> bool:
-        return any(one.time_ms == time_ms for old in self.lineage(job) for one in (*old.executions, *old.queued))
+        runs = [one for old in self.lineage(job) if not old.is_gone for one in (*old.executions, *old.queued)]
+        return any(one.time_ms == time_ms and not one.is_removed for one in runs)
+
+    def _may_predecessor_have_run(self, job: Job, time_ms: int) -> bool:
+        """Whether the tick lies in a part of a predecessor's history that has been removed."""
+        for later, old in pairwise([job, *self.lineage(job)]):
+            removed_ms = [one.time_ms for one in old.executions if one.is_removed or old.is_gone]
+            if has_schedule(old.spec) and (removed_ms or old.is_gone):
+                kept = [one for one in old.executions if not (one.is_removed or old.is_gone)]
+                removed_ms = [one.time_ms for one in kept if not (one.is_triggered or one.is_backfilled)][:1]
+                removed_ms = removed_ms or [later.created_ms]
+            if time_ms <= max(removed_ms, default=0):
+                return True
+        return False
 
     def _awaits_backfill(self, job: Job, time_ms: int) -> bool:
         """Whether an error step has counted a tick that an upstream missed without an execution."""

@@ -66,6 +66,9 @@ def begin(context: ApplyContext, job: DependentJob, instance_ms: int, opens_ms: 
     if instance_ms <= kept.dropped_until_ms:
         if (past := past_ticks.of_tick(context, job, instance_ms)) == past_ticks.Past.RUN:
             return None
+        if past == past_ticks.Past.FORGOTTEN_BY_PREDECESSOR:
+            record_skipped(context, job, instance_ms, execution_pb2.SKIP_REASON_UPDATED)
+            return None
         if past == past_ticks.Past.FORGOTTEN:
             # The downstreams may have run the tick too, so the skip must not create an instance there.
             _skip_dropped(context, job, instance_ms, 0)

@@ -26,7 +26,8 @@ class Past(IntEnum):
 
     NOT_RUN = 0
     FORGOTTEN = 1
-    RUN = 2
+    FORGOTTEN_BY_PREDECESSOR = 2
+    RUN = 3
 
 
 def of_tick(context: ApplyContext, job: DependentJob, tick_ms: int) -> Past:
@@ -64,7 +65,7 @@ def on_executions_removed(context: ApplyContext, gone: ExecutionBatch) -> None:
 
 
 def _in_predecessor(context: ApplyContext, one: lineage.Predecessor, tick_ms: int) -> Past:
-    otherwise = Past.FORGOTTEN if tick_ms <= one.forgotten_ms else Past.NOT_RUN
+    otherwise = Past.FORGOTTEN_BY_PREDECESSOR if tick_ms <= one.forgotten_ms else Past.NOT_RUN
     if one.job_row is None:
         return otherwise
     if _is_indexed(context, one.packed_job, tick_ms):
@@ -87,7 +88,7 @@ def _in_history(context: ApplyContext, execution_key: bytes, tick_ms: int) -> Pa
         if not rows.cause_of(execution_row) and time_ms <= tick_ms:
             return Past.RUN if time_ms == tick_ms else Past.NOT_RUN
         execution_key = execution_row[rows.EXECUTION_PREVIOUS]
-    return Past.FORGOTTEN
+    return Past.FORGOTTEN_BY_PREDECESSOR
 
 
 def _is_indexed(context: ApplyContext, packed_job: bytes, tick_ms: int) -> bool:
