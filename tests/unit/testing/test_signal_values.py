@@ -82,3 +82,29 @@ def test_a_value_that_cannot_arrive_is_refused(value: object) -> None:
     with pytest.raises(InvalidField) as refusal:
         signal_request("s", value)
     assert refusal.value.field == "value"
+
+
+@pytest.mark.parametrize("way", ["update", "job key"])
+@pytest.mark.parametrize(("amount", "paid"), [(10, [10]), (999, [])])
+def test_an_early_approval_holds_only_for_its_own_payload(
+    app: Worker, cluster: LocalCluster, way: str, amount: int, paid: list[int]
+) -> None:
+    payouts: list[int] = []
+
+    @app.task(name="pay", key="payout", if_waiting="replace")
+    def pay(amount: int) -> None:
+        current_context().wait(signal="approved")
+        payouts.append(amount)
+
+    cluster.add_worker(app)
+    (sent := pay.using(delay=60).send(10)).signal("approved")
+    if way == "update":
+        cluster.client.update(sent.job_id, payload=pay.prepare(amount).spec.payload)
+    else:
+        pay.using(delay=60).send(amount)
+    cluster.advance(120)
+    assert payouts == paid
+    if not paid:
+        sent.signal("approved")
+        cluster.run_until_idle()
+        assert payouts == [amount]

@@ -33,7 +33,7 @@ from raftsched.state.rules.occurrences.processed_ticks import processed_until_ms
 from raftsched.state.rules.replacement import retired
 from raftsched.state.rules.stopping import pausing, schedule_end
 from raftsched.store import keys, rows
-from raftsched.store.executions import families
+from raftsched.store.executions import families, signal_rows
 from raftsched.store.jobs import job_table, payloads, schedule_records
 from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.etag import etag_of
@@ -97,6 +97,8 @@ def write_update(context: ApplyContext, command: command_pb2.UpdateJob, *, is_sa
     if command.changes_payload:
         replaying.before_payload_change(context, job_row)
         job_row = _change_payload(context, packed_job, job_row, new.payload)
+        if job_row[rows.JOB_LAST_EXECUTION] == keys.NO_EXECUTION and context.level >= levels.CHOSEN_REPLAYS:
+            signal_rows.forget_outdated(context.writer, command.job)
     job_row = _change_profile(context, packed_job, job_row, profile, is_rescheduled=changes_schedule)
     job_row = _change_name_and_labels(context, command, packed_job, job_row, profile)
     job_table.put(context.writer, packed_job, job_row)

@@ -9,7 +9,7 @@ OWN, family u64, RECEIVED, hash of the name -> empty: a wait has returned this s
 Signals that earlier releases wrote may lack the rows ARRIVAL and RECEIVER.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from raftsched.model.limits import SIGNALS_MAX
@@ -78,6 +78,23 @@ def value_at(reader: Reads, key: bytes) -> bytes:
 def receiver_at(reader: Reads, key: bytes) -> Receiver | None:
     value = reader.get(reader.tables.families, key + RECEIVER)
     return Receiver(bool(value[0]), value[1:]) if value else None
+
+
+def forget(writer: Writer, signal_keys: Iterable[bytes]) -> None:
+    for own in signal_keys:
+        value, receiver = value_at(writer, own), receiver_at(writer, own)
+        # The job may have a copy of a triggered run's signal, which a handler that is not strict would get instead.
+        for key in (own, key_of_copy(own)):
+            if (value_at(writer, key), receiver_at(writer, key)) == (value, receiver):
+                for suffix in (b"", ARRIVAL, RECEIVER):
+                    writer.delete(writer.tables.families, key + suffix)
+
+
+def forget_outdated(writer: Writer, job: int) -> None:
+    """Forgets the signals that were sent for another payload. Call when a job that has not begun gets a new one."""
+    if writer.has_rows(writer.tables.families) and (sent := keys_of(writer, job, 0)):
+        digest, receivers = job_digest(writer, job), {key: receiver_at(writer, key) for key in sent.values()}
+        forget(writer, [key for key, one in receivers.items() if one and one != Receiver(one.is_triggered, digest)])
 
 
 def is_triggered(reader: Reads, execution: int) -> bool:

@@ -8,8 +8,6 @@ A replay that continues can first forget the end of the journal, and so begin at
 store/executions/journal_cuts.py finds that end, and replay_choices.py the replays that need the operator's choice.
 """
 
-from collections.abc import Iterable
-
 from raftsched.internal.v1.command_pb2 import ReplayDeadLetters
 from raftsched.internal.v1.journal_pb2 import StoredJournal
 from raftsched.model import levels
@@ -60,7 +58,7 @@ def on_replayed(
         signal_rows.set_triggered(writer, replay)
     afresh, is_chosen = how.afresh, context.level >= levels.CHOSEN_REPLAYS
     if is_chosen and not how.from_entry:
-        _forget_signals(context, replay_choices.outdated_early_signals(writer, execution, execution_row))
+        signal_rows.forget(writer, replay_choices.outdated_early_signals(writer, execution, execution_row))
     if journals.of_execution(writer, execution) or journals.predates_journals(writer, execution):
         journal = journal_for(context, execution, execution_row)
         (replay_row,) = context.executions.get_all([keys.pack_id(replay)])
@@ -70,8 +68,8 @@ def on_replayed(
             afresh = True
         if is_chosen and not how.from_entry and (afresh or journal.payload_digest != digest):
             returned = replay_choices.received(writer, journal)
-            _forget_signals(
-                context, replay_choices.forgotten_signals(writer, journal, execution_row, returned).values()
+            signal_rows.forget(
+                writer, replay_choices.forgotten_signals(writer, journal, execution_row, returned).values()
             )
         if not afresh:
             _continue_journal(context, journal, replay, digest)
@@ -108,18 +106,7 @@ def forget_from(context: ApplyContext, execution: int, execution_row: bytes, fro
         for stored in cut.forgotten:
             if stored.entry.signal:
                 writer.delete(context.tables.families, signal_rows.received_key(family, stored.entry.signal))
-    _forget_signals(context, cut.signals.values())
-
-
-def _forget_signals(context: ApplyContext, signal_keys: Iterable[bytes]) -> None:
-    writer = context.writer
-    for own in signal_keys:
-        value, receiver = signal_rows.value_at(writer, own), signal_rows.receiver_at(writer, own)
-        # The job may have a copy of a triggered run's signal, which a handler that is not strict would get instead.
-        for key in (own, signal_rows.key_of_copy(own)):
-            if (signal_rows.value_at(writer, key), signal_rows.receiver_at(writer, key)) == (value, receiver):
-                for suffix in (b"", signal_rows.ARRIVAL, signal_rows.RECEIVER):
-                    writer.delete(context.tables.families, key + suffix)
+    signal_rows.forget(writer, cut.signals.values())
 
 
 def before_payload_change(context: ApplyContext, job_row: bytes) -> None:

@@ -17,6 +17,7 @@ from raftsched.state.rules.job_keys import places
 from raftsched.state.rules.job_keys.decision import Occupant
 from raftsched.state.rules.occurrences import overlap, start_deadline
 from raftsched.store import keys, rows
+from raftsched.store.executions import signal_rows
 from raftsched.store.jobs import job_table, payloads
 from raftsched.store.records import trace_rows
 from raftsched.v1 import event_pb2
@@ -35,6 +36,8 @@ def replace(context: ApplyContext, replaced: list[Occupant], values: JobColumns,
         job_table.put(writer, packed_job, job_row := head + values.labels[at])
         context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, packed_job, job_row)
         payloads.replace(writer, packed_job, payload)
+        if context.level >= levels.CHOSEN_REPLAYS:
+            signal_rows.forget_outdated(writer, one.job)
         _move_payload_boundary(context, packed_job, one)
         if at in values.delayed:
             writer.put(tables.extras, keys.extra(packed_job, keys.EXTRA_DELAYED), keys.pack_id(due_ms))
