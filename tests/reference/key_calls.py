@@ -5,7 +5,9 @@ from dataclasses import replace
 from datetime import timedelta
 from functools import partial
 
-from raftsched.client import JobSpec, Node
+from google.rpc.error_details_pb2 import ErrorInfo
+
+from raftsched.client import JobKeyTaken, JobSpec, Node
 from raftsched.client.messages.convert import job_message
 from raftsched.v1 import job_pb2
 from tests.reference.jobs import Execution, moment
@@ -30,7 +32,7 @@ def send(world: World, step: Step) -> None:
         plain = replace(draws.root(recurs=False), namespace=step.namespace)
         specs += rng.choices((similar, _draw(world, step), plain), (3, 3, 1))
     step.text, step.rule = f"{way.__name__[1:]} {'; '.join(map(describe, specs))}", RULE
-    call = partial(way, world, specs, f"send-{len(world.requests)}")
+    call = partial(way, world, specs, f"send-{rng.getrandbits(64)}")
     if way is not _bulk and model.mixes_tenants(specs):
         expect(attempt(call), False, RULE)
         return
@@ -73,6 +75,10 @@ def _bulk(world: World, specs: list[JobSpec], request_id: str) -> Outcomes:
     """Sends the jobs as the SDK does with concurrent creates."""
     requests = [{"job": job_message(spec, ""), "request_id": f"{request_id}-{at}"} for at, spec in enumerate(specs)]
     response = world.call("jobs", "BulkCreateJobs", job_pb2.BulkCreateJobsRequest(requests=requests))
+    for error in (one.error for one in response.outcomes if one.HasField("error")):
+        info = ErrorInfo()
+        if not any(detail.Unpack(info) for detail in error.details) or info.reason != JobKeyTaken.default_reason:
+            raise RuleBroken(RULE, f"a send was refused with {info.reason}: {error.message}")
     return [(one.created.job.id, one.created.merged) for one in response.outcomes]
 
 
