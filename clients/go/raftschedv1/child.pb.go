@@ -96,6 +96,8 @@ const (
 	JournalEntryType_JOURNAL_ENTRY_TYPE_CANCEL JournalEntryType = 4
 	// The handler has taken the new branch of a change to its code.
 	JournalEntryType_JOURNAL_ENTRY_TYPE_PATCH JournalEntryType = 5
+	// The handler has named a cleanup, or has withdrawn one.
+	JournalEntryType_JOURNAL_ENTRY_TYPE_CLEANUP JournalEntryType = 6
 )
 
 // Enum value maps for JournalEntryType.
@@ -107,6 +109,7 @@ var (
 		3: "JOURNAL_ENTRY_TYPE_WAIT",
 		4: "JOURNAL_ENTRY_TYPE_CANCEL",
 		5: "JOURNAL_ENTRY_TYPE_PATCH",
+		6: "JOURNAL_ENTRY_TYPE_CLEANUP",
 	}
 	JournalEntryType_value = map[string]int32{
 		"JOURNAL_ENTRY_TYPE_UNSPECIFIED": 0,
@@ -115,6 +118,7 @@ var (
 		"JOURNAL_ENTRY_TYPE_WAIT":        3,
 		"JOURNAL_ENTRY_TYPE_CANCEL":      4,
 		"JOURNAL_ENTRY_TYPE_PATCH":       5,
+		"JOURNAL_ENTRY_TYPE_CLEANUP":     6,
 	}
 )
 
@@ -761,6 +765,234 @@ func (x *CancelChildrenResponse) GetIndex() uint64 {
 	return 0
 }
 
+type SetCleanupRequest struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	ExecutionId uint64                 `protobuf:"varint,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	Token       uint64                 `protobuf:"fixed64,2,opt,name=token,proto3" json:"token,omitempty"`
+	// 1–150 characters. An execution has one cleanup for each name, and up to 1,000 in all.
+	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// The number of this run's earlier calls with the same name. Together they identify the call in later runs.
+	Repeat uint32 `protobuf:"varint,4,opt,name=repeat,proto3" json:"repeat,omitempty"`
+	// Like a job in SpawnChildrenRequest, but without a time. Unset to withdraw the name's cleanup.
+	Cleanup       *Job `protobuf:"bytes,5,opt,name=cleanup,proto3" json:"cleanup,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetCleanupRequest) Reset() {
+	*x = SetCleanupRequest{}
+	mi := &file_raftsched_v1_child_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetCleanupRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetCleanupRequest) ProtoMessage() {}
+
+func (x *SetCleanupRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_child_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetCleanupRequest.ProtoReflect.Descriptor instead.
+func (*SetCleanupRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *SetCleanupRequest) GetExecutionId() uint64 {
+	if x != nil {
+		return x.ExecutionId
+	}
+	return 0
+}
+
+func (x *SetCleanupRequest) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *SetCleanupRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetCleanupRequest) GetRepeat() uint32 {
+	if x != nil {
+		return x.Repeat
+	}
+	return 0
+}
+
+func (x *SetCleanupRequest) GetCleanup() *Job {
+	if x != nil {
+		return x.Cleanup
+	}
+	return nil
+}
+
+type SetCleanupResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetCleanupResponse) Reset() {
+	*x = SetCleanupResponse{}
+	mi := &file_raftsched_v1_child_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetCleanupResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetCleanupResponse) ProtoMessage() {}
+
+func (x *SetCleanupResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_child_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetCleanupResponse.ProtoReflect.Descriptor instead.
+func (*SetCleanupResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *SetCleanupResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+type ContinueAsNewRequest struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	ExecutionId uint64                 `protobuf:"varint,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	Token       uint64                 `protobuf:"fixed64,2,opt,name=token,proto3" json:"token,omitempty"`
+	// Up to 4 MiB, of the job's content type.
+	Payload       []byte `protobuf:"bytes,3,opt,name=payload,proto3" json:"payload,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ContinueAsNewRequest) Reset() {
+	*x = ContinueAsNewRequest{}
+	mi := &file_raftsched_v1_child_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ContinueAsNewRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ContinueAsNewRequest) ProtoMessage() {}
+
+func (x *ContinueAsNewRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_child_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ContinueAsNewRequest.ProtoReflect.Descriptor instead.
+func (*ContinueAsNewRequest) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ContinueAsNewRequest) GetExecutionId() uint64 {
+	if x != nil {
+		return x.ExecutionId
+	}
+	return 0
+}
+
+func (x *ContinueAsNewRequest) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *ContinueAsNewRequest) GetPayload() []byte {
+	if x != nil {
+		return x.Payload
+	}
+	return nil
+}
+
+type ContinueAsNewResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ContinueAsNewResponse) Reset() {
+	*x = ContinueAsNewResponse{}
+	mi := &file_raftsched_v1_child_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ContinueAsNewResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ContinueAsNewResponse) ProtoMessage() {}
+
+func (x *ContinueAsNewResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_child_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ContinueAsNewResponse.ProtoReflect.Descriptor instead.
+func (*ContinueAsNewResponse) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ContinueAsNewResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 type ListChildrenRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	ExecutionId uint64                 `protobuf:"varint,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
@@ -783,7 +1015,7 @@ type ListChildrenRequest struct {
 
 func (x *ListChildrenRequest) Reset() {
 	*x = ListChildrenRequest{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[7]
+	mi := &file_raftsched_v1_child_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -795,7 +1027,7 @@ func (x *ListChildrenRequest) String() string {
 func (*ListChildrenRequest) ProtoMessage() {}
 
 func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[7]
+	mi := &file_raftsched_v1_child_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -808,7 +1040,7 @@ func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenRequest.ProtoReflect.Descriptor instead.
 func (*ListChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{7}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListChildrenRequest) GetExecutionId() uint64 {
@@ -881,7 +1113,7 @@ type ListChildrenResponse struct {
 
 func (x *ListChildrenResponse) Reset() {
 	*x = ListChildrenResponse{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[8]
+	mi := &file_raftsched_v1_child_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -893,7 +1125,7 @@ func (x *ListChildrenResponse) String() string {
 func (*ListChildrenResponse) ProtoMessage() {}
 
 func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[8]
+	mi := &file_raftsched_v1_child_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -906,7 +1138,7 @@ func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenResponse.ProtoReflect.Descriptor instead.
 func (*ListChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{8}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListChildrenResponse) GetChildren() []*Child {
@@ -968,7 +1200,7 @@ type Child struct {
 
 func (x *Child) Reset() {
 	*x = Child{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[9]
+	mi := &file_raftsched_v1_child_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -980,7 +1212,7 @@ func (x *Child) String() string {
 func (*Child) ProtoMessage() {}
 
 func (x *Child) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[9]
+	mi := &file_raftsched_v1_child_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -993,7 +1225,7 @@ func (x *Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Child.ProtoReflect.Descriptor instead.
 func (*Child) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{9}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Child) GetKey() string {
@@ -1120,7 +1352,7 @@ type SignalJobRequest struct {
 
 func (x *SignalJobRequest) Reset() {
 	*x = SignalJobRequest{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[10]
+	mi := &file_raftsched_v1_child_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1132,7 +1364,7 @@ func (x *SignalJobRequest) String() string {
 func (*SignalJobRequest) ProtoMessage() {}
 
 func (x *SignalJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[10]
+	mi := &file_raftsched_v1_child_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1145,7 +1377,7 @@ func (x *SignalJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalJobRequest.ProtoReflect.Descriptor instead.
 func (*SignalJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{10}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SignalJobRequest) GetId() uint64 {
@@ -1209,7 +1441,7 @@ type SignalJobResponse struct {
 
 func (x *SignalJobResponse) Reset() {
 	*x = SignalJobResponse{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[11]
+	mi := &file_raftsched_v1_child_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1221,7 +1453,7 @@ func (x *SignalJobResponse) String() string {
 func (*SignalJobResponse) ProtoMessage() {}
 
 func (x *SignalJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[11]
+	mi := &file_raftsched_v1_child_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1234,7 +1466,7 @@ func (x *SignalJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalJobResponse.ProtoReflect.Descriptor instead.
 func (*SignalJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{11}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SignalJobResponse) GetJobId() uint64 {
@@ -1264,9 +1496,10 @@ type JournalEntry struct {
 	// From 0, in the order in which the calls first reached the cluster.
 	Position uint32           `protobuf:"varint,1,opt,name=position,proto3" json:"position,omitempty"`
 	Type     JournalEntryType `protobuf:"varint,2,opt,name=type,proto3,enum=raftsched.v1.JournalEntryType" json:"type,omitempty"`
-	// The name of a step or a patch, or the key of the spawn that was made or cancelled.
+	// The name of a step, a patch or a cleanup, or the key of the spawn that was made or cancelled. The cleanups of a
+	// cancelled execution are a last spawn with the key "raftsched.cleanup".
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// See StepCall.repeat and CheckWaitRequest.repeat.
+	// See StepCall.repeat, CheckWaitRequest.repeat and SetCleanupRequest.repeat.
 	Repeat  uint32         `protobuf:"varint,4,opt,name=repeat,proto3" json:"repeat,omitempty"`
 	Outcome JournalOutcome `protobuf:"varint,5,opt,name=outcome,proto3,enum=raftsched.v1.JournalOutcome" json:"outcome,omitempty"`
 	// With FAILED and TIMED_OUT: the handler has gone past the failure, so the outcome is final. Otherwise the next run
@@ -1305,14 +1538,16 @@ type JournalEntry struct {
 	// See StepCall.end_order.
 	EndOrder uint32 `protobuf:"varint,24,opt,name=end_order,json=endOrder,proto3" json:"end_order,omitempty"`
 	// See CheckWaitRequest.sleep.
-	Sleep         *Sleep `protobuf:"bytes,25,opt,name=sleep,proto3" json:"sleep,omitempty"`
+	Sleep *Sleep `protobuf:"bytes,25,opt,name=sleep,proto3" json:"sleep,omitempty"`
+	// The handler of the cleanup that was named; empty if it was withdrawn.
+	Handler       string `protobuf:"bytes,26,opt,name=handler,proto3" json:"handler,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JournalEntry) Reset() {
 	*x = JournalEntry{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[12]
+	mi := &file_raftsched_v1_child_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1324,7 +1559,7 @@ func (x *JournalEntry) String() string {
 func (*JournalEntry) ProtoMessage() {}
 
 func (x *JournalEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[12]
+	mi := &file_raftsched_v1_child_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1337,7 +1572,7 @@ func (x *JournalEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JournalEntry.ProtoReflect.Descriptor instead.
 func (*JournalEntry) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{12}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *JournalEntry) GetPosition() uint32 {
@@ -1515,6 +1750,13 @@ func (x *JournalEntry) GetSleep() *Sleep {
 	return nil
 }
 
+func (x *JournalEntry) GetHandler() string {
+	if x != nil {
+		return x.Handler
+	}
+	return ""
+}
+
 type StepError struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 4 KiB.
@@ -1529,7 +1771,7 @@ type StepError struct {
 
 func (x *StepError) Reset() {
 	*x = StepError{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[13]
+	mi := &file_raftsched_v1_child_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1541,7 +1783,7 @@ func (x *StepError) String() string {
 func (*StepError) ProtoMessage() {}
 
 func (x *StepError) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[13]
+	mi := &file_raftsched_v1_child_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1554,7 +1796,7 @@ func (x *StepError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepError.ProtoReflect.Descriptor instead.
 func (*StepError) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{13}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *StepError) GetMessage() string {
@@ -1599,14 +1841,18 @@ type StepCall struct {
 	// With `error`: another try follows. The cluster counts the try as a failure, which uses none of the job's attempts.
 	IsRetried bool `protobuf:"varint,8,opt,name=is_retried,json=isRetried,proto3" json:"is_retried,omitempty"`
 	// In the completion of a concurrent step: the place of its outcome, from 1, among those that the handler has got.
-	EndOrder      uint32 `protobuf:"varint,9,opt,name=end_order,json=endOrder,proto3" json:"end_order,omitempty"`
+	EndOrder uint32 `protobuf:"varint,9,opt,name=end_order,json=endOrder,proto3" json:"end_order,omitempty"`
+	// In the completion of a success: asks that it stand for the next step's claim; see CompleteResponse.step_key_seed.
+	ClaimsNext bool `protobuf:"varint,10,opt,name=claims_next,json=claimsNext,proto3" json:"claims_next,omitempty"`
+	// In a completion: the step has begun without a claim of its own, because the previous completion stood for it.
+	IsUnclaimed   bool `protobuf:"varint,11,opt,name=is_unclaimed,json=isUnclaimed,proto3" json:"is_unclaimed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StepCall) Reset() {
 	*x = StepCall{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[14]
+	mi := &file_raftsched_v1_child_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1618,7 +1864,7 @@ func (x *StepCall) String() string {
 func (*StepCall) ProtoMessage() {}
 
 func (x *StepCall) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[14]
+	mi := &file_raftsched_v1_child_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1631,7 +1877,7 @@ func (x *StepCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepCall.ProtoReflect.Descriptor instead.
 func (*StepCall) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{14}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *StepCall) GetExecutionId() uint64 {
@@ -1697,6 +1943,20 @@ func (x *StepCall) GetEndOrder() uint32 {
 	return 0
 }
 
+func (x *StepCall) GetClaimsNext() bool {
+	if x != nil {
+		return x.ClaimsNext
+	}
+	return false
+}
+
+func (x *StepCall) GetIsUnclaimed() bool {
+	if x != nil {
+		return x.IsUnclaimed
+	}
+	return false
+}
+
 type GetJournalRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	ExecutionId uint64                 `protobuf:"varint,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
@@ -1714,7 +1974,7 @@ type GetJournalRequest struct {
 
 func (x *GetJournalRequest) Reset() {
 	*x = GetJournalRequest{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[15]
+	mi := &file_raftsched_v1_child_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1726,7 +1986,7 @@ func (x *GetJournalRequest) String() string {
 func (*GetJournalRequest) ProtoMessage() {}
 
 func (x *GetJournalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[15]
+	mi := &file_raftsched_v1_child_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1739,7 +1999,7 @@ func (x *GetJournalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJournalRequest.ProtoReflect.Descriptor instead.
 func (*GetJournalRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{15}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GetJournalRequest) GetExecutionId() uint64 {
@@ -1797,7 +2057,7 @@ type GetJournalResponse struct {
 
 func (x *GetJournalResponse) Reset() {
 	*x = GetJournalResponse{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[16]
+	mi := &file_raftsched_v1_child_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1809,7 +2069,7 @@ func (x *GetJournalResponse) String() string {
 func (*GetJournalResponse) ProtoMessage() {}
 
 func (x *GetJournalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[16]
+	mi := &file_raftsched_v1_child_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1822,7 +2082,7 @@ func (x *GetJournalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJournalResponse.ProtoReflect.Descriptor instead.
 func (*GetJournalResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{16}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetJournalResponse) GetEntries() []*JournalEntry {
@@ -1868,7 +2128,7 @@ type PreviewReplayRequest struct {
 
 func (x *PreviewReplayRequest) Reset() {
 	*x = PreviewReplayRequest{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[17]
+	mi := &file_raftsched_v1_child_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1880,7 +2140,7 @@ func (x *PreviewReplayRequest) String() string {
 func (*PreviewReplayRequest) ProtoMessage() {}
 
 func (x *PreviewReplayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[17]
+	mi := &file_raftsched_v1_child_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1893,7 +2153,7 @@ func (x *PreviewReplayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewReplayRequest.ProtoReflect.Descriptor instead.
 func (*PreviewReplayRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{17}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PreviewReplayRequest) GetExecutionId() uint64 {
@@ -1950,7 +2210,7 @@ type PreviewReplayResponse struct {
 
 func (x *PreviewReplayResponse) Reset() {
 	*x = PreviewReplayResponse{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[18]
+	mi := &file_raftsched_v1_child_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1962,7 +2222,7 @@ func (x *PreviewReplayResponse) String() string {
 func (*PreviewReplayResponse) ProtoMessage() {}
 
 func (x *PreviewReplayResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[18]
+	mi := &file_raftsched_v1_child_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1975,7 +2235,7 @@ func (x *PreviewReplayResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewReplayResponse.ProtoReflect.Descriptor instead.
 func (*PreviewReplayResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{18}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PreviewReplayResponse) GetFinishedSteps() []string {
@@ -2069,7 +2329,7 @@ type AmendJournalRequest struct {
 
 func (x *AmendJournalRequest) Reset() {
 	*x = AmendJournalRequest{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[19]
+	mi := &file_raftsched_v1_child_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2081,7 +2341,7 @@ func (x *AmendJournalRequest) String() string {
 func (*AmendJournalRequest) ProtoMessage() {}
 
 func (x *AmendJournalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[19]
+	mi := &file_raftsched_v1_child_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2094,7 +2354,7 @@ func (x *AmendJournalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AmendJournalRequest.ProtoReflect.Descriptor instead.
 func (*AmendJournalRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{19}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *AmendJournalRequest) GetExecutionId() uint64 {
@@ -2157,7 +2417,7 @@ type AmendJournalResponse struct {
 
 func (x *AmendJournalResponse) Reset() {
 	*x = AmendJournalResponse{}
-	mi := &file_raftsched_v1_child_proto_msgTypes[20]
+	mi := &file_raftsched_v1_child_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2169,7 +2429,7 @@ func (x *AmendJournalResponse) String() string {
 func (*AmendJournalResponse) ProtoMessage() {}
 
 func (x *AmendJournalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_child_proto_msgTypes[20]
+	mi := &file_raftsched_v1_child_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2182,7 +2442,7 @@ func (x *AmendJournalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AmendJournalResponse.ProtoReflect.Descriptor instead.
 func (*AmendJournalResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{20}
+	return file_raftsched_v1_child_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *AmendJournalResponse) GetPatched() bool {
@@ -2249,6 +2509,20 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x14\n" +
 	"\x05spawn\x18\x03 \x01(\rR\x05spawn\".\n" +
 	"\x16CancelChildrenResponse\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\"\xa5\x01\n" +
+	"\x11SetCleanupRequest\x12!\n" +
+	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x16\n" +
+	"\x06repeat\x18\x04 \x01(\rR\x06repeat\x12+\n" +
+	"\acleanup\x18\x05 \x01(\v2\x11.raftsched.v1.JobR\acleanup\"*\n" +
+	"\x12SetCleanupResponse\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\"i\n" +
+	"\x14ContinueAsNewRequest\x12!\n" +
+	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x18\n" +
+	"\apayload\x18\x03 \x01(\fR\apayload\"-\n" +
+	"\x15ContinueAsNewResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\"\x95\x02\n" +
 	"\x13ListChildrenRequest\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x14\n" +
@@ -2297,7 +2571,7 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\x11SignalJobResponse\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\x04R\x05jobId\x12\x18\n" +
 	"\aexisted\x18\x02 \x01(\bR\aexisted\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index\"\xbb\a\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"\xd5\a\n" +
 	"\fJournalEntry\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\rR\bposition\x122\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x1e.raftsched.v1.JournalEntryTypeR\x04type\x12\x12\n" +
@@ -2328,12 +2602,13 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\rfailed_spawns\x18\x16 \x03(\rR\ffailedSpawns\x12\x16\n" +
 	"\x06nested\x18\x17 \x01(\bR\x06nested\x12\x1b\n" +
 	"\tend_order\x18\x18 \x01(\rR\bendOrder\x12)\n" +
-	"\x05sleep\x18\x19 \x01(\v2\x13.raftsched.v1.SleepR\x05sleep\"`\n" +
+	"\x05sleep\x18\x19 \x01(\v2\x13.raftsched.v1.SleepR\x05sleep\x12\x18\n" +
+	"\ahandler\x18\x1a \x01(\tR\ahandler\"`\n" +
 	"\tStepError\x12\x18\n" +
 	"\amessage\x18\x01 \x01(\tR\amessage\x12\x1f\n" +
 	"\verror_class\x18\x02 \x01(\tR\n" +
 	"errorClass\x12\x18\n" +
-	"\adetails\x18\x03 \x01(\fR\adetails\"\xab\x02\n" +
+	"\adetails\x18\x03 \x01(\fR\adetails\"\xef\x02\n" +
 	"\bStepCall\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x16\n" +
 	"\x06repeat\x18\x02 \x01(\rR\x06repeat\x12\x1e\n" +
@@ -2348,7 +2623,11 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"usesOwnKey\x12\x1d\n" +
 	"\n" +
 	"is_retried\x18\b \x01(\bR\tisRetried\x12\x1b\n" +
-	"\tend_order\x18\t \x01(\rR\bendOrder\"\xcd\x01\n" +
+	"\tend_order\x18\t \x01(\rR\bendOrder\x12\x1f\n" +
+	"\vclaims_next\x18\n" +
+	" \x01(\bR\n" +
+	"claimsNext\x12!\n" +
+	"\fis_unclaimed\x18\v \x01(\bR\visUnclaimed\"\xcd\x01\n" +
 	"\x11GetJournalRequest\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x1b\n" +
@@ -2399,21 +2678,22 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\x14WAIT_OUTCOME_SUSPEND\x10\x01\x12\x15\n" +
 	"\x11WAIT_OUTCOME_DONE\x10\x02\x12\x1d\n" +
 	"\x19WAIT_OUTCOME_CHILD_FAILED\x10\x03\x12\x1a\n" +
-	"\x16WAIT_OUTCOME_TIMED_OUT\x10\x04*\xcb\x01\n" +
+	"\x16WAIT_OUTCOME_TIMED_OUT\x10\x04*\xeb\x01\n" +
 	"\x10JournalEntryType\x12\"\n" +
 	"\x1eJOURNAL_ENTRY_TYPE_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17JOURNAL_ENTRY_TYPE_STEP\x10\x01\x12\x1c\n" +
 	"\x18JOURNAL_ENTRY_TYPE_SPAWN\x10\x02\x12\x1b\n" +
 	"\x17JOURNAL_ENTRY_TYPE_WAIT\x10\x03\x12\x1d\n" +
 	"\x19JOURNAL_ENTRY_TYPE_CANCEL\x10\x04\x12\x1c\n" +
-	"\x18JOURNAL_ENTRY_TYPE_PATCH\x10\x05*\xc4\x01\n" +
+	"\x18JOURNAL_ENTRY_TYPE_PATCH\x10\x05\x12\x1e\n" +
+	"\x1aJOURNAL_ENTRY_TYPE_CLEANUP\x10\x06*\xc4\x01\n" +
 	"\x0eJournalOutcome\x12\x1f\n" +
 	"\x1bJOURNAL_OUTCOME_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17JOURNAL_OUTCOME_PENDING\x10\x01\x12\x18\n" +
 	"\x14JOURNAL_OUTCOME_DONE\x10\x02\x12\x1a\n" +
 	"\x16JOURNAL_OUTCOME_FAILED\x10\x03\x12\x1d\n" +
 	"\x19JOURNAL_OUTCOME_TIMED_OUT\x10\x04\x12\x1f\n" +
-	"\x1bJOURNAL_OUTCOME_RESULT_LOST\x10\x052\xba\x05\n" +
+	"\x1bJOURNAL_OUTCOME_RESULT_LOST\x10\x052\xe5\x06\n" +
 	"\fChildService\x12X\n" +
 	"\rSpawnChildren\x12\".raftsched.v1.SpawnChildrenRequest\x1a#.raftsched.v1.SpawnChildrenResponse\x12L\n" +
 	"\tCheckWait\x12\x1e.raftsched.v1.CheckWaitRequest\x1a\x1f.raftsched.v1.CheckWaitResponse\x12[\n" +
@@ -2422,7 +2702,10 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\tSignalJob\x12\x1e.raftsched.v1.SignalJobRequest\x1a\x1f.raftsched.v1.SignalJobResponse\x12O\n" +
 	"\n" +
 	"GetJournal\x12\x1f.raftsched.v1.GetJournalRequest\x1a .raftsched.v1.GetJournalResponse\x12U\n" +
-	"\fAmendJournal\x12!.raftsched.v1.AmendJournalRequest\x1a\".raftsched.v1.AmendJournalResponse\x12X\n" +
+	"\fAmendJournal\x12!.raftsched.v1.AmendJournalRequest\x1a\".raftsched.v1.AmendJournalResponse\x12O\n" +
+	"\n" +
+	"SetCleanup\x12\x1f.raftsched.v1.SetCleanupRequest\x1a .raftsched.v1.SetCleanupResponse\x12X\n" +
+	"\rContinueAsNew\x12\".raftsched.v1.ContinueAsNewRequest\x1a#.raftsched.v1.ContinueAsNewResponse\x12X\n" +
 	"\rPreviewReplay\x12\".raftsched.v1.PreviewReplayRequest\x1a#.raftsched.v1.PreviewReplayResponseB\x86\x01\n" +
 	"\x10com.raftsched.v1B\n" +
 	"ChildProtoP\x01Z\x15raftsched/raftschedv1\xa2\x02\x03RXX\xaa\x02\fRaftsched.V1\xca\x02\fRaftsched\\V1\xe2\x02\x18Raftsched\\V1\\GPBMetadata\xea\x02\rRaftsched::V1b\x06proto3"
@@ -2440,7 +2723,7 @@ func file_raftsched_v1_child_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_child_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_raftsched_v1_child_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_raftsched_v1_child_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_raftsched_v1_child_proto_goTypes = []any{
 	(WaitOutcome)(0),               // 0: raftsched.v1.WaitOutcome
 	(JournalEntryType)(0),          // 1: raftsched.v1.JournalEntryType
@@ -2452,86 +2735,95 @@ var file_raftsched_v1_child_proto_goTypes = []any{
 	(*CheckWaitResponse)(nil),      // 7: raftsched.v1.CheckWaitResponse
 	(*CancelChildrenRequest)(nil),  // 8: raftsched.v1.CancelChildrenRequest
 	(*CancelChildrenResponse)(nil), // 9: raftsched.v1.CancelChildrenResponse
-	(*ListChildrenRequest)(nil),    // 10: raftsched.v1.ListChildrenRequest
-	(*ListChildrenResponse)(nil),   // 11: raftsched.v1.ListChildrenResponse
-	(*Child)(nil),                  // 12: raftsched.v1.Child
-	(*SignalJobRequest)(nil),       // 13: raftsched.v1.SignalJobRequest
-	(*SignalJobResponse)(nil),      // 14: raftsched.v1.SignalJobResponse
-	(*JournalEntry)(nil),           // 15: raftsched.v1.JournalEntry
-	(*StepError)(nil),              // 16: raftsched.v1.StepError
-	(*StepCall)(nil),               // 17: raftsched.v1.StepCall
-	(*GetJournalRequest)(nil),      // 18: raftsched.v1.GetJournalRequest
-	(*GetJournalResponse)(nil),     // 19: raftsched.v1.GetJournalResponse
-	(*PreviewReplayRequest)(nil),   // 20: raftsched.v1.PreviewReplayRequest
-	(*PreviewReplayResponse)(nil),  // 21: raftsched.v1.PreviewReplayResponse
-	(*AmendJournalRequest)(nil),    // 22: raftsched.v1.AmendJournalRequest
-	(*AmendJournalResponse)(nil),   // 23: raftsched.v1.AmendJournalResponse
-	(*Job)(nil),                    // 24: raftsched.v1.Job
-	(*durationpb.Duration)(nil),    // 25: google.protobuf.Duration
-	(*ChildCounts)(nil),            // 26: raftsched.v1.ChildCounts
-	(ResultEncoding)(0),            // 27: raftsched.v1.ResultEncoding
-	(*ReadOptions)(nil),            // 28: raftsched.v1.ReadOptions
-	(JobState)(0),                  // 29: raftsched.v1.JobState
-	(*timestamppb.Timestamp)(nil),  // 30: google.protobuf.Timestamp
-	(*JournalSummary)(nil),         // 31: raftsched.v1.JournalSummary
-	(*JobName)(nil),                // 32: raftsched.v1.JobName
+	(*SetCleanupRequest)(nil),      // 10: raftsched.v1.SetCleanupRequest
+	(*SetCleanupResponse)(nil),     // 11: raftsched.v1.SetCleanupResponse
+	(*ContinueAsNewRequest)(nil),   // 12: raftsched.v1.ContinueAsNewRequest
+	(*ContinueAsNewResponse)(nil),  // 13: raftsched.v1.ContinueAsNewResponse
+	(*ListChildrenRequest)(nil),    // 14: raftsched.v1.ListChildrenRequest
+	(*ListChildrenResponse)(nil),   // 15: raftsched.v1.ListChildrenResponse
+	(*Child)(nil),                  // 16: raftsched.v1.Child
+	(*SignalJobRequest)(nil),       // 17: raftsched.v1.SignalJobRequest
+	(*SignalJobResponse)(nil),      // 18: raftsched.v1.SignalJobResponse
+	(*JournalEntry)(nil),           // 19: raftsched.v1.JournalEntry
+	(*StepError)(nil),              // 20: raftsched.v1.StepError
+	(*StepCall)(nil),               // 21: raftsched.v1.StepCall
+	(*GetJournalRequest)(nil),      // 22: raftsched.v1.GetJournalRequest
+	(*GetJournalResponse)(nil),     // 23: raftsched.v1.GetJournalResponse
+	(*PreviewReplayRequest)(nil),   // 24: raftsched.v1.PreviewReplayRequest
+	(*PreviewReplayResponse)(nil),  // 25: raftsched.v1.PreviewReplayResponse
+	(*AmendJournalRequest)(nil),    // 26: raftsched.v1.AmendJournalRequest
+	(*AmendJournalResponse)(nil),   // 27: raftsched.v1.AmendJournalResponse
+	(*Job)(nil),                    // 28: raftsched.v1.Job
+	(*durationpb.Duration)(nil),    // 29: google.protobuf.Duration
+	(*ChildCounts)(nil),            // 30: raftsched.v1.ChildCounts
+	(ResultEncoding)(0),            // 31: raftsched.v1.ResultEncoding
+	(*ReadOptions)(nil),            // 32: raftsched.v1.ReadOptions
+	(JobState)(0),                  // 33: raftsched.v1.JobState
+	(*timestamppb.Timestamp)(nil),  // 34: google.protobuf.Timestamp
+	(*JournalSummary)(nil),         // 35: raftsched.v1.JournalSummary
+	(*JobName)(nil),                // 36: raftsched.v1.JobName
 }
 var file_raftsched_v1_child_proto_depIdxs = []int32{
-	24, // 0: raftsched.v1.SpawnChildrenRequest.jobs:type_name -> raftsched.v1.Job
-	25, // 1: raftsched.v1.CheckWaitRequest.timeout:type_name -> google.protobuf.Duration
+	28, // 0: raftsched.v1.SpawnChildrenRequest.jobs:type_name -> raftsched.v1.Job
+	29, // 1: raftsched.v1.CheckWaitRequest.timeout:type_name -> google.protobuf.Duration
 	6,  // 2: raftsched.v1.CheckWaitRequest.sleep:type_name -> raftsched.v1.Sleep
-	25, // 3: raftsched.v1.Sleep.duration:type_name -> google.protobuf.Duration
+	29, // 3: raftsched.v1.Sleep.duration:type_name -> google.protobuf.Duration
 	0,  // 4: raftsched.v1.CheckWaitResponse.outcome:type_name -> raftsched.v1.WaitOutcome
-	26, // 5: raftsched.v1.CheckWaitResponse.children:type_name -> raftsched.v1.ChildCounts
-	27, // 6: raftsched.v1.CheckWaitResponse.encoding:type_name -> raftsched.v1.ResultEncoding
-	15, // 7: raftsched.v1.CheckWaitResponse.entry:type_name -> raftsched.v1.JournalEntry
-	28, // 8: raftsched.v1.ListChildrenRequest.read:type_name -> raftsched.v1.ReadOptions
-	12, // 9: raftsched.v1.ListChildrenResponse.children:type_name -> raftsched.v1.Child
-	26, // 10: raftsched.v1.ListChildrenResponse.counts:type_name -> raftsched.v1.ChildCounts
-	29, // 11: raftsched.v1.Child.state:type_name -> raftsched.v1.JobState
-	27, // 12: raftsched.v1.Child.encoding:type_name -> raftsched.v1.ResultEncoding
-	26, // 13: raftsched.v1.Child.children:type_name -> raftsched.v1.ChildCounts
-	30, // 14: raftsched.v1.Child.fire_time:type_name -> google.protobuf.Timestamp
-	30, // 15: raftsched.v1.Child.end_time:type_name -> google.protobuf.Timestamp
-	31, // 16: raftsched.v1.Child.journal:type_name -> raftsched.v1.JournalSummary
-	32, // 17: raftsched.v1.SignalJobRequest.name:type_name -> raftsched.v1.JobName
-	27, // 18: raftsched.v1.SignalJobRequest.encoding:type_name -> raftsched.v1.ResultEncoding
-	1,  // 19: raftsched.v1.JournalEntry.type:type_name -> raftsched.v1.JournalEntryType
-	2,  // 20: raftsched.v1.JournalEntry.outcome:type_name -> raftsched.v1.JournalOutcome
-	30, // 21: raftsched.v1.JournalEntry.start_time:type_name -> google.protobuf.Timestamp
-	30, // 22: raftsched.v1.JournalEntry.end_time:type_name -> google.protobuf.Timestamp
-	27, // 23: raftsched.v1.JournalEntry.encoding:type_name -> raftsched.v1.ResultEncoding
-	16, // 24: raftsched.v1.JournalEntry.error:type_name -> raftsched.v1.StepError
-	26, // 25: raftsched.v1.JournalEntry.children:type_name -> raftsched.v1.ChildCounts
-	12, // 26: raftsched.v1.JournalEntry.results:type_name -> raftsched.v1.Child
-	30, // 27: raftsched.v1.JournalEntry.deadline:type_name -> google.protobuf.Timestamp
-	6,  // 28: raftsched.v1.JournalEntry.sleep:type_name -> raftsched.v1.Sleep
-	16, // 29: raftsched.v1.StepCall.error:type_name -> raftsched.v1.StepError
-	28, // 30: raftsched.v1.GetJournalRequest.read:type_name -> raftsched.v1.ReadOptions
-	15, // 31: raftsched.v1.GetJournalResponse.entries:type_name -> raftsched.v1.JournalEntry
-	31, // 32: raftsched.v1.GetJournalResponse.summary:type_name -> raftsched.v1.JournalSummary
-	28, // 33: raftsched.v1.PreviewReplayRequest.read:type_name -> raftsched.v1.ReadOptions
-	3,  // 34: raftsched.v1.ChildService.SpawnChildren:input_type -> raftsched.v1.SpawnChildrenRequest
-	5,  // 35: raftsched.v1.ChildService.CheckWait:input_type -> raftsched.v1.CheckWaitRequest
-	8,  // 36: raftsched.v1.ChildService.CancelChildren:input_type -> raftsched.v1.CancelChildrenRequest
-	10, // 37: raftsched.v1.ChildService.ListChildren:input_type -> raftsched.v1.ListChildrenRequest
-	13, // 38: raftsched.v1.ChildService.SignalJob:input_type -> raftsched.v1.SignalJobRequest
-	18, // 39: raftsched.v1.ChildService.GetJournal:input_type -> raftsched.v1.GetJournalRequest
-	22, // 40: raftsched.v1.ChildService.AmendJournal:input_type -> raftsched.v1.AmendJournalRequest
-	20, // 41: raftsched.v1.ChildService.PreviewReplay:input_type -> raftsched.v1.PreviewReplayRequest
-	4,  // 42: raftsched.v1.ChildService.SpawnChildren:output_type -> raftsched.v1.SpawnChildrenResponse
-	7,  // 43: raftsched.v1.ChildService.CheckWait:output_type -> raftsched.v1.CheckWaitResponse
-	9,  // 44: raftsched.v1.ChildService.CancelChildren:output_type -> raftsched.v1.CancelChildrenResponse
-	11, // 45: raftsched.v1.ChildService.ListChildren:output_type -> raftsched.v1.ListChildrenResponse
-	14, // 46: raftsched.v1.ChildService.SignalJob:output_type -> raftsched.v1.SignalJobResponse
-	19, // 47: raftsched.v1.ChildService.GetJournal:output_type -> raftsched.v1.GetJournalResponse
-	23, // 48: raftsched.v1.ChildService.AmendJournal:output_type -> raftsched.v1.AmendJournalResponse
-	21, // 49: raftsched.v1.ChildService.PreviewReplay:output_type -> raftsched.v1.PreviewReplayResponse
-	42, // [42:50] is the sub-list for method output_type
-	34, // [34:42] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	30, // 5: raftsched.v1.CheckWaitResponse.children:type_name -> raftsched.v1.ChildCounts
+	31, // 6: raftsched.v1.CheckWaitResponse.encoding:type_name -> raftsched.v1.ResultEncoding
+	19, // 7: raftsched.v1.CheckWaitResponse.entry:type_name -> raftsched.v1.JournalEntry
+	28, // 8: raftsched.v1.SetCleanupRequest.cleanup:type_name -> raftsched.v1.Job
+	32, // 9: raftsched.v1.ListChildrenRequest.read:type_name -> raftsched.v1.ReadOptions
+	16, // 10: raftsched.v1.ListChildrenResponse.children:type_name -> raftsched.v1.Child
+	30, // 11: raftsched.v1.ListChildrenResponse.counts:type_name -> raftsched.v1.ChildCounts
+	33, // 12: raftsched.v1.Child.state:type_name -> raftsched.v1.JobState
+	31, // 13: raftsched.v1.Child.encoding:type_name -> raftsched.v1.ResultEncoding
+	30, // 14: raftsched.v1.Child.children:type_name -> raftsched.v1.ChildCounts
+	34, // 15: raftsched.v1.Child.fire_time:type_name -> google.protobuf.Timestamp
+	34, // 16: raftsched.v1.Child.end_time:type_name -> google.protobuf.Timestamp
+	35, // 17: raftsched.v1.Child.journal:type_name -> raftsched.v1.JournalSummary
+	36, // 18: raftsched.v1.SignalJobRequest.name:type_name -> raftsched.v1.JobName
+	31, // 19: raftsched.v1.SignalJobRequest.encoding:type_name -> raftsched.v1.ResultEncoding
+	1,  // 20: raftsched.v1.JournalEntry.type:type_name -> raftsched.v1.JournalEntryType
+	2,  // 21: raftsched.v1.JournalEntry.outcome:type_name -> raftsched.v1.JournalOutcome
+	34, // 22: raftsched.v1.JournalEntry.start_time:type_name -> google.protobuf.Timestamp
+	34, // 23: raftsched.v1.JournalEntry.end_time:type_name -> google.protobuf.Timestamp
+	31, // 24: raftsched.v1.JournalEntry.encoding:type_name -> raftsched.v1.ResultEncoding
+	20, // 25: raftsched.v1.JournalEntry.error:type_name -> raftsched.v1.StepError
+	30, // 26: raftsched.v1.JournalEntry.children:type_name -> raftsched.v1.ChildCounts
+	16, // 27: raftsched.v1.JournalEntry.results:type_name -> raftsched.v1.Child
+	34, // 28: raftsched.v1.JournalEntry.deadline:type_name -> google.protobuf.Timestamp
+	6,  // 29: raftsched.v1.JournalEntry.sleep:type_name -> raftsched.v1.Sleep
+	20, // 30: raftsched.v1.StepCall.error:type_name -> raftsched.v1.StepError
+	32, // 31: raftsched.v1.GetJournalRequest.read:type_name -> raftsched.v1.ReadOptions
+	19, // 32: raftsched.v1.GetJournalResponse.entries:type_name -> raftsched.v1.JournalEntry
+	35, // 33: raftsched.v1.GetJournalResponse.summary:type_name -> raftsched.v1.JournalSummary
+	32, // 34: raftsched.v1.PreviewReplayRequest.read:type_name -> raftsched.v1.ReadOptions
+	3,  // 35: raftsched.v1.ChildService.SpawnChildren:input_type -> raftsched.v1.SpawnChildrenRequest
+	5,  // 36: raftsched.v1.ChildService.CheckWait:input_type -> raftsched.v1.CheckWaitRequest
+	8,  // 37: raftsched.v1.ChildService.CancelChildren:input_type -> raftsched.v1.CancelChildrenRequest
+	14, // 38: raftsched.v1.ChildService.ListChildren:input_type -> raftsched.v1.ListChildrenRequest
+	17, // 39: raftsched.v1.ChildService.SignalJob:input_type -> raftsched.v1.SignalJobRequest
+	22, // 40: raftsched.v1.ChildService.GetJournal:input_type -> raftsched.v1.GetJournalRequest
+	26, // 41: raftsched.v1.ChildService.AmendJournal:input_type -> raftsched.v1.AmendJournalRequest
+	10, // 42: raftsched.v1.ChildService.SetCleanup:input_type -> raftsched.v1.SetCleanupRequest
+	12, // 43: raftsched.v1.ChildService.ContinueAsNew:input_type -> raftsched.v1.ContinueAsNewRequest
+	24, // 44: raftsched.v1.ChildService.PreviewReplay:input_type -> raftsched.v1.PreviewReplayRequest
+	4,  // 45: raftsched.v1.ChildService.SpawnChildren:output_type -> raftsched.v1.SpawnChildrenResponse
+	7,  // 46: raftsched.v1.ChildService.CheckWait:output_type -> raftsched.v1.CheckWaitResponse
+	9,  // 47: raftsched.v1.ChildService.CancelChildren:output_type -> raftsched.v1.CancelChildrenResponse
+	15, // 48: raftsched.v1.ChildService.ListChildren:output_type -> raftsched.v1.ListChildrenResponse
+	18, // 49: raftsched.v1.ChildService.SignalJob:output_type -> raftsched.v1.SignalJobResponse
+	23, // 50: raftsched.v1.ChildService.GetJournal:output_type -> raftsched.v1.GetJournalResponse
+	27, // 51: raftsched.v1.ChildService.AmendJournal:output_type -> raftsched.v1.AmendJournalResponse
+	11, // 52: raftsched.v1.ChildService.SetCleanup:output_type -> raftsched.v1.SetCleanupResponse
+	13, // 53: raftsched.v1.ChildService.ContinueAsNew:output_type -> raftsched.v1.ContinueAsNewResponse
+	25, // 54: raftsched.v1.ChildService.PreviewReplay:output_type -> raftsched.v1.PreviewReplayResponse
+	45, // [45:55] is the sub-list for method output_type
+	35, // [35:45] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_child_proto_init() }
@@ -2542,14 +2834,14 @@ func file_raftsched_v1_child_proto_init() {
 	file_raftsched_v1_execution_proto_init()
 	file_raftsched_v1_job_proto_init()
 	file_raftsched_v1_child_proto_msgTypes[2].OneofWrappers = []any{}
-	file_raftsched_v1_child_proto_msgTypes[10].OneofWrappers = []any{}
+	file_raftsched_v1_child_proto_msgTypes[14].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_child_proto_rawDesc), len(file_raftsched_v1_child_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   21,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

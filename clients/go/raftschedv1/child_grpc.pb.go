@@ -26,6 +26,8 @@ const (
 	ChildService_SignalJob_FullMethodName      = "/raftsched.v1.ChildService/SignalJob"
 	ChildService_GetJournal_FullMethodName     = "/raftsched.v1.ChildService/GetJournal"
 	ChildService_AmendJournal_FullMethodName   = "/raftsched.v1.ChildService/AmendJournal"
+	ChildService_SetCleanup_FullMethodName     = "/raftsched.v1.ChildService/SetCleanup"
+	ChildService_ContinueAsNew_FullMethodName  = "/raftsched.v1.ChildService/ContinueAsNew"
 	ChildService_PreviewReplay_FullMethodName  = "/raftsched.v1.ChildService/PreviewReplay"
 )
 
@@ -52,6 +54,13 @@ type ChildServiceClient interface {
 	GetJournal(ctx context.Context, in *GetJournalRequest, opts ...grpc.CallOption) (*GetJournalResponse, error)
 	// Records what only the worker can know about a run.
 	AmendJournal(ctx context.Context, in *AmendJournalRequest, opts ...grpc.CallOption) (*AmendJournalResponse, error)
+	// Names a job that becomes the execution's child if the execution is cancelled, or withdraws it. It also succeeds
+	// after a cancel has ended the lease, until the worker reports that the handler has stopped.
+	SetCleanup(ctx context.Context, in *SetCleanupRequest, opts ...grpc.CallOption) (*SetCleanupResponse, error)
+	// Asks for the execution's next round, which has this payload and an empty journal. The worker then leaves the
+	// handler as after WAIT_OUTCOME_SUSPEND, and the round begins with that report. Fails with FAILED_PRECONDITION while
+	// a child is unfinished, or has a failure that no wait has reported, unless its spawn is cancelled.
+	ContinueAsNew(ctx context.Context, in *ContinueAsNewRequest, opts ...grpc.CallOption) (*ContinueAsNewResponse, error)
 	// Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
 	// where the journal rules out `from_entry`.
 	PreviewReplay(ctx context.Context, in *PreviewReplayRequest, opts ...grpc.CallOption) (*PreviewReplayResponse, error)
@@ -135,6 +144,26 @@ func (c *childServiceClient) AmendJournal(ctx context.Context, in *AmendJournalR
 	return out, nil
 }
 
+func (c *childServiceClient) SetCleanup(ctx context.Context, in *SetCleanupRequest, opts ...grpc.CallOption) (*SetCleanupResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetCleanupResponse)
+	err := c.cc.Invoke(ctx, ChildService_SetCleanup_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *childServiceClient) ContinueAsNew(ctx context.Context, in *ContinueAsNewRequest, opts ...grpc.CallOption) (*ContinueAsNewResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ContinueAsNewResponse)
+	err := c.cc.Invoke(ctx, ChildService_ContinueAsNew_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *childServiceClient) PreviewReplay(ctx context.Context, in *PreviewReplayRequest, opts ...grpc.CallOption) (*PreviewReplayResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PreviewReplayResponse)
@@ -168,6 +197,13 @@ type ChildServiceServer interface {
 	GetJournal(context.Context, *GetJournalRequest) (*GetJournalResponse, error)
 	// Records what only the worker can know about a run.
 	AmendJournal(context.Context, *AmendJournalRequest) (*AmendJournalResponse, error)
+	// Names a job that becomes the execution's child if the execution is cancelled, or withdraws it. It also succeeds
+	// after a cancel has ended the lease, until the worker reports that the handler has stopped.
+	SetCleanup(context.Context, *SetCleanupRequest) (*SetCleanupResponse, error)
+	// Asks for the execution's next round, which has this payload and an empty journal. The worker then leaves the
+	// handler as after WAIT_OUTCOME_SUSPEND, and the round begins with that report. Fails with FAILED_PRECONDITION while
+	// a child is unfinished, or has a failure that no wait has reported, unless its spawn is cancelled.
+	ContinueAsNew(context.Context, *ContinueAsNewRequest) (*ContinueAsNewResponse, error)
 	// Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
 	// where the journal rules out `from_entry`.
 	PreviewReplay(context.Context, *PreviewReplayRequest) (*PreviewReplayResponse, error)
@@ -201,6 +237,12 @@ func (UnimplementedChildServiceServer) GetJournal(context.Context, *GetJournalRe
 }
 func (UnimplementedChildServiceServer) AmendJournal(context.Context, *AmendJournalRequest) (*AmendJournalResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AmendJournal not implemented")
+}
+func (UnimplementedChildServiceServer) SetCleanup(context.Context, *SetCleanupRequest) (*SetCleanupResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetCleanup not implemented")
+}
+func (UnimplementedChildServiceServer) ContinueAsNew(context.Context, *ContinueAsNewRequest) (*ContinueAsNewResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ContinueAsNew not implemented")
 }
 func (UnimplementedChildServiceServer) PreviewReplay(context.Context, *PreviewReplayRequest) (*PreviewReplayResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PreviewReplay not implemented")
@@ -352,6 +394,42 @@ func _ChildService_AmendJournal_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ChildService_SetCleanup_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetCleanupRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChildServiceServer).SetCleanup(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChildService_SetCleanup_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChildServiceServer).SetCleanup(ctx, req.(*SetCleanupRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ChildService_ContinueAsNew_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ContinueAsNewRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ChildServiceServer).ContinueAsNew(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ChildService_ContinueAsNew_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ChildServiceServer).ContinueAsNew(ctx, req.(*ContinueAsNewRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ChildService_PreviewReplay_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(PreviewReplayRequest)
 	if err := dec(in); err != nil {
@@ -404,6 +482,14 @@ var ChildService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "AmendJournal",
 			Handler:    _ChildService_AmendJournal_Handler,
+		},
+		{
+			MethodName: "SetCleanup",
+			Handler:    _ChildService_SetCleanup_Handler,
+		},
+		{
+			MethodName: "ContinueAsNew",
+			Handler:    _ChildService_ContinueAsNew_Handler,
 		},
 		{
 			MethodName: "PreviewReplay",

@@ -481,8 +481,12 @@ func (x *KeyPut) GetRequestId() string {
 }
 
 type CompleteResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Index uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	// Set if the completion stands for the claim of a new step that follows at once; see StepCall.claims_next. That
+	// step's idempotency key is the run's key, "-", and the first 16 hexadecimal digits, in lower case, of the SHA-256
+	// hash of this text followed by the step's name.
+	StepKeySeed   string `protobuf:"bytes,2,opt,name=step_key_seed,json=stepKeySeed,proto3" json:"step_key_seed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -522,6 +526,13 @@ func (x *CompleteResponse) GetIndex() uint64 {
 		return x.Index
 	}
 	return 0
+}
+
+func (x *CompleteResponse) GetStepKeySeed() string {
+	if x != nil {
+		return x.StepKeySeed
+	}
+	return ""
 }
 
 // Contains 1–250 completions and claims in total, of up to 1 MiB together.
@@ -1549,9 +1560,10 @@ const file_raftsched_v1_dedup_proto_rawDesc = "" +
 	"\x04keep\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x04keep\x12\"\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
-	"\v_request_id\"(\n" +
+	"\v_request_id\"L\n" +
 	"\x10CompleteResponse\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\x04R\x05index\"\x8c\x01\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\x12\"\n" +
+	"\rstep_key_seed\x18\x02 \x01(\tR\vstepKeySeed\"\x8c\x01\n" +
 	"\x15BulkChangeKeysRequest\x12?\n" +
 	"\vcompletions\x18\x01 \x03(\v2\x1d.raftsched.v1.CompleteRequestR\vcompletions\x122\n" +
 	"\x06claims\x18\x02 \x03(\v2\x1a.raftsched.v1.ClaimRequestR\x06claims\"N\n" +

@@ -729,7 +729,9 @@ type JournalSummary struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Entries uint32                 `protobuf:"varint,1,opt,name=entries,proto3" json:"entries,omitempty"`
 	// The latest mistake that would have failed a strict handler, such as a run that has left its journal.
-	Warning       string `protobuf:"bytes,2,opt,name=warning,proto3" json:"warning,omitempty"`
+	Warning string `protobuf:"bytes,2,opt,name=warning,proto3" json:"warning,omitempty"`
+	// How often the flow has continued as new. The entries are those of its latest round.
+	Round         uint64 `protobuf:"varint,3,opt,name=round,proto3" json:"round,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -776,6 +778,13 @@ func (x *JournalSummary) GetWarning() string {
 		return x.Warning
 	}
 	return ""
+}
+
+func (x *JournalSummary) GetRound() uint64 {
+	if x != nil {
+		return x.Round
+	}
+	return 0
 }
 
 // What a suspended execution waits for.
@@ -4027,10 +4036,11 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\ajournal\x18  \x01(\v2\x1c.raftsched.v1.JournalSummaryR\ajournal\x12+\n" +
 	"\x11superseded_reason\x18! \x01(\tR\x10supersededReason\x12'\n" +
 	"\x0fpayload_preview\x18\" \x01(\tR\x0epayloadPreview\x12\x17\n" +
-	"\ajob_key\x18# \x01(\tR\x06jobKey\"D\n" +
+	"\ajob_key\x18# \x01(\tR\x06jobKey\"Z\n" +
 	"\x0eJournalSummary\x12\x18\n" +
 	"\aentries\x18\x01 \x01(\rR\aentries\x12\x18\n" +
-	"\awarning\x18\x02 \x01(\tR\awarning\"b\n" +
+	"\awarning\x18\x02 \x01(\tR\awarning\x12\x14\n" +
+	"\x05round\x18\x03 \x01(\x04R\x05round\"b\n" +
 	"\aWaiting\x12\x16\n" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x1a\n" +
 	"\breturned\x18\x02 \x01(\bR\breturned\x12#\n" +

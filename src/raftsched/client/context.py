@@ -9,7 +9,7 @@ from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 from functools import partial
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, cast, overload
 
 from raftsched.client.attempt import current
 from raftsched.client.attempt.children import Children
@@ -387,6 +387,37 @@ class Context:
     async def apatched(self, name: str) -> bool:
         """The awaitable form of `patched`."""
         return await self._family().patched(self._calls, name)
+
+    def on_cancel(self, name: str, cleanup: "TaskCall[Any] | JobSpec | None") -> None:
+        """Names a job that runs if this execution is cancelled, or with None withdraws the one of that name.
+
+            context.on_cancel("refund", refund.prepare(order))
+            context.step("charge", charge, order)
+
+        Name it before the step that it undoes, since a cancel may come during that step. It starts as a child once the
+        handlers and children have stopped. Another job under the same name replaces it. Raises InvalidField.
+        """
+        calls = BlockingCalls(self._calls)
+        calls.wait(self._family().on_cancel(calls, name, cleanup))
+
+    async def aon_cancel(self, name: str, cleanup: "TaskCall[Any] | JobSpec | None") -> None:
+        """The awaitable form of `on_cancel`."""
+        await self._family().on_cancel(self._calls, name, cleanup)
+
+    def continue_as_new(self, job: "TaskCall[Any] | JobSpec") -> NoReturn:
+        """Starts the handler again with the arguments of this call of its own task, and with an empty journal.
+
+            context.continue_as_new(watch.prepare(cursor))
+
+        It leaves the handler like a wait. The job, its settings and its cleanups stay, and so do the signals that no
+        wait has returned. It fails the execution permanently while a child is unfinished. Raises InvalidField.
+        """
+        calls = BlockingCalls(self._calls)
+        calls.wait(self._family().continue_as_new(calls, job))
+
+    async def acontinue_as_new(self, job: "TaskCall[Any] | JobSpec") -> NoReturn:
+        """The awaitable form of `continue_as_new`."""
+        await self._family().continue_as_new(self._calls, job)
 
     @overload
     def end_early(self) -> None: ...

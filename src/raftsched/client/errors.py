@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     import grpc.aio
 
 # The latest release that added API methods.
-_NEWEST_CALLS = "1.0.0"
+_NEWEST_CALLS = "2.0.0"
 # The key of the trailing metadata in which gRPC carries the google.rpc.Status of an error.
 _DETAILS_KEY = "grpc-status-details-bin"
 

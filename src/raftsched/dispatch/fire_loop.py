@@ -53,6 +53,8 @@ def let_create_fire(command: command_pb2.Command) -> None:
             command.create_jobs.fire_below = READY_ENOUGH
         case "spawn_children":
             command.spawn_children.create.fire_below = READY_ENOUGH
+        case "set_cleanup" if command.set_cleanup.HasField("create"):
+            command.set_cleanup.create.fire_below = READY_ENOUGH
 
 
 class FireLoop:

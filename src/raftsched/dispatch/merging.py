@@ -26,6 +26,8 @@ MERGED_AT_ONCE = {
     "cancel_children": 1,
     "check_wait": 1,
     "amend_journal": 1,
+    "set_cleanup": 1,
+    "continue_as_new": 1,
     "keep_notes": MAX_NOTES,
     "started": COMPLETED_AT_ONCE,
     "ack": COMPLETED_AT_ONCE,

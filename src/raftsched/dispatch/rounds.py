@@ -42,7 +42,7 @@ HEARTBEAT_WAIT_FRACTION = 0.02
 # The operations that can wait while the node lingers.
 _PATIENT = frozenset(("started", "ack", "renew"))
 # The operations that may have a large payload or result.
-_MAY_BE_BULKY = ("ack", "create_jobs", "spawn_children", "write_keys")
+_MAY_BE_BULKY = ("ack", "create_jobs", "spawn_children", "write_keys", "set_cleanup", "continue_as_new")
 
 
 @dataclass(slots=True, eq=False)

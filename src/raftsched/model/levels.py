@@ -57,6 +57,9 @@ CHOSEN_REPLAYS = 9  # A replay forgets no step unasked, and fakes no lost result
 FAILED_TRIES = 9  # The failed try of a step counts as a failure, and its success ends a streak of such failures.
 REMEMBERED_TICKS = 9  # A job runs no tick that a predecessor has run, or whose execution retention may have removed.
 PAYLOAD_BOUNDARIES = 9  # A job stores which of its executions were created before its payload last changed.
+CLEANUPS = 9  # A cancelled execution winds down, and then starts the jobs that its handler has named.
+ROUNDS = 9  # A flow can continue with a new payload and an empty journal, and a journal's bytes have a limit.
+UNCLAIMED_STEPS = 9  # A step's completion can stand for the claim of the next step.
 
 
 def require(needed: int, current: int, *, field: str) -> None:

@@ -226,6 +226,10 @@ WAIT_TIMEOUT_MAX_MS = YEAR_MS
 # Only under a lease without a journal.
 TIMED_OUT_WAITS_MAX = 1_000
 JOURNAL_MAX_ENTRIES = 1_000_000
+# The results, errors and signals in a journal. Every wake reads them all.
+JOURNAL_MAX_BYTES = 256 * 1024 * 1024
+CLEANUPS_MAX = 1_000
+CLEANUP_NAME_MAX_LENGTH = 150
 # How far from the end of its journal a replay can begin. It forgets those entries in one command.
 REPLAY_FROM_MAX_ENTRIES = 5_000
 REPLAY_FROM_MAX_BYTES = 64 << 20

@@ -16,6 +16,7 @@ from raftsched.state.results import Rejected, Result
 _EXEMPT_BYTES = {
     **dict.fromkeys(("ack", "fail", "keep_notes", "signal_job", "check_wait", "write_keys"), 0),
     **dict.fromkeys(("create_jobs", "create_many", "spawn_children", "trigger_job", "ensure"), 4096),
+    **dict.fromkeys(("set_cleanup", "continue_as_new"), 4096),
     **dict.fromkeys(("change_keys", "amend_journal", "update_job", "put_calendar", "change_schedules"), 4096),
 }
 # A step whose completion is refused runs again, although it has taken effect. So this operation may use half of the

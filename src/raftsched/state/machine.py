@@ -47,7 +47,7 @@ from raftsched.state.commands import (
 from raftsched.state.commands.leadership import apply_membership
 from raftsched.state.commands.lease import leasable_from_ms
 from raftsched.state.commands.rewind.slices import begin_rewind
-from raftsched.state.commands.table import APPLY, COMPLETION_LISTENERS, TIMESTAMPED
+from raftsched.state.commands.table import APPLY, COMPLETION_LISTENERS, FIRST_LEVELS, TIMESTAMPED
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.access import AccessState
 from raftsched.state.memory.feed import Change
@@ -293,7 +293,7 @@ class Machine:
             return
         result: Result
         try:
-            if name is None:
+            if name is None or (name in FIRST_LEVELS and context.level < FIRST_LEVELS[name]):
                 context.state.unintelligible += 1
                 raise InvalidField("names no operation that exists in this release", field="op")
             apply = APPLY[name]

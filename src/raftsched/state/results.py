@@ -321,7 +321,7 @@ class KeysChanged:
     It has one result for each completion, followed by one for each claim.
     """
 
-    results: Sequence["Done | KeyClaimed | Rejected"]
+    results: Sequence["Done | NextStepClaimed | KeyClaimed | Rejected"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -382,6 +382,13 @@ class WaitChecked:
 
 
 @dataclass(frozen=True, slots=True)
+class NextStepClaimed:
+    """The result of a step's completion that stands for the next step's claim; see CompleteResponse.step_key_seed."""
+
+    key_seed: str
+
+
+@dataclass(frozen=True, slots=True)
 class JournalAmended:
     """The result of AmendJournal: whether the requested patch applies."""
 
@@ -426,6 +433,7 @@ Result = (
     | LeasedMany
     | Renewed
     | KeyClaimed
+    | NextStepClaimed
     | KeysChanged
     | KeysWritten
     | StartsClaimed

@@ -26,6 +26,7 @@ class JournalEntryType(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     JOURNAL_ENTRY_TYPE_WAIT: _ClassVar[JournalEntryType]
     JOURNAL_ENTRY_TYPE_CANCEL: _ClassVar[JournalEntryType]
     JOURNAL_ENTRY_TYPE_PATCH: _ClassVar[JournalEntryType]
+    JOURNAL_ENTRY_TYPE_CLEANUP: _ClassVar[JournalEntryType]
 
 class JournalOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -46,6 +47,7 @@ JOURNAL_ENTRY_TYPE_SPAWN: JournalEntryType
 JOURNAL_ENTRY_TYPE_WAIT: JournalEntryType
 JOURNAL_ENTRY_TYPE_CANCEL: JournalEntryType
 JOURNAL_ENTRY_TYPE_PATCH: JournalEntryType
+JOURNAL_ENTRY_TYPE_CLEANUP: JournalEntryType
 JOURNAL_OUTCOME_UNSPECIFIED: JournalOutcome
 JOURNAL_OUTCOME_PENDING: JournalOutcome
 JOURNAL_OUTCOME_DONE: JournalOutcome
@@ -149,6 +151,42 @@ class CancelChildrenResponse(_message.Message):
     index: int
     def __init__(self, index: _Optional[int] = ...) -> None: ...
 
+class SetCleanupRequest(_message.Message):
+    __slots__ = ("execution_id", "token", "name", "repeat", "cleanup")
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    REPEAT_FIELD_NUMBER: _ClassVar[int]
+    CLEANUP_FIELD_NUMBER: _ClassVar[int]
+    execution_id: int
+    token: int
+    name: str
+    repeat: int
+    cleanup: _job_pb2.Job
+    def __init__(self, execution_id: _Optional[int] = ..., token: _Optional[int] = ..., name: _Optional[str] = ..., repeat: _Optional[int] = ..., cleanup: _Optional[_Union[_job_pb2.Job, _Mapping]] = ...) -> None: ...
+
+class SetCleanupResponse(_message.Message):
+    __slots__ = ("index",)
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    index: int
+    def __init__(self, index: _Optional[int] = ...) -> None: ...
+
+class ContinueAsNewRequest(_message.Message):
+    __slots__ = ("execution_id", "token", "payload")
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    PAYLOAD_FIELD_NUMBER: _ClassVar[int]
+    execution_id: int
+    token: int
+    payload: bytes
+    def __init__(self, execution_id: _Optional[int] = ..., token: _Optional[int] = ..., payload: _Optional[bytes] = ...) -> None: ...
+
+class ContinueAsNewResponse(_message.Message):
+    __slots__ = ("index",)
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    index: int
+    def __init__(self, index: _Optional[int] = ...) -> None: ...
+
 class ListChildrenRequest(_message.Message):
     __slots__ = ("execution_id", "spawn", "failed_only", "with_results", "page_size", "page_token", "read", "sample")
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
@@ -244,7 +282,7 @@ class SignalJobResponse(_message.Message):
     def __init__(self, job_id: _Optional[int] = ..., existed: bool = ..., index: _Optional[int] = ...) -> None: ...
 
 class JournalEntry(_message.Message):
-    __slots__ = ("position", "type", "name", "repeat", "outcome", "handled", "concurrent", "start_time", "end_time", "value", "encoding", "error", "spawn", "children", "results", "after_spawn", "through_spawn", "fail_fast", "signals", "deadline", "signal", "failed_spawns", "nested", "end_order", "sleep")
+    __slots__ = ("position", "type", "name", "repeat", "outcome", "handled", "concurrent", "start_time", "end_time", "value", "encoding", "error", "spawn", "children", "results", "after_spawn", "through_spawn", "fail_fast", "signals", "deadline", "signal", "failed_spawns", "nested", "end_order", "sleep", "handler")
     POSITION_FIELD_NUMBER: _ClassVar[int]
     TYPE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -270,6 +308,7 @@ class JournalEntry(_message.Message):
     NESTED_FIELD_NUMBER: _ClassVar[int]
     END_ORDER_FIELD_NUMBER: _ClassVar[int]
     SLEEP_FIELD_NUMBER: _ClassVar[int]
+    HANDLER_FIELD_NUMBER: _ClassVar[int]
     position: int
     type: JournalEntryType
     name: str
@@ -295,7 +334,8 @@ class JournalEntry(_message.Message):
     nested: bool
     end_order: int
     sleep: Sleep
-    def __init__(self, position: _Optional[int] = ..., type: _Optional[_Union[JournalEntryType, str]] = ..., name: _Optional[str] = ..., repeat: _Optional[int] = ..., outcome: _Optional[_Union[JournalOutcome, str]] = ..., handled: bool = ..., concurrent: bool = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., value: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., error: _Optional[_Union[StepError, _Mapping]] = ..., spawn: _Optional[int] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., results: _Optional[_Iterable[_Union[Child, _Mapping]]] = ..., after_spawn: _Optional[int] = ..., through_spawn: _Optional[int] = ..., fail_fast: bool = ..., signals: _Optional[_Iterable[str]] = ..., deadline: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., signal: _Optional[str] = ..., failed_spawns: _Optional[_Iterable[int]] = ..., nested: bool = ..., end_order: _Optional[int] = ..., sleep: _Optional[_Union[Sleep, _Mapping]] = ...) -> None: ...
+    handler: str
+    def __init__(self, position: _Optional[int] = ..., type: _Optional[_Union[JournalEntryType, str]] = ..., name: _Optional[str] = ..., repeat: _Optional[int] = ..., outcome: _Optional[_Union[JournalOutcome, str]] = ..., handled: bool = ..., concurrent: bool = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., value: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., error: _Optional[_Union[StepError, _Mapping]] = ..., spawn: _Optional[int] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., results: _Optional[_Iterable[_Union[Child, _Mapping]]] = ..., after_spawn: _Optional[int] = ..., through_spawn: _Optional[int] = ..., fail_fast: bool = ..., signals: _Optional[_Iterable[str]] = ..., deadline: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., signal: _Optional[str] = ..., failed_spawns: _Optional[_Iterable[int]] = ..., nested: bool = ..., end_order: _Optional[int] = ..., sleep: _Optional[_Union[Sleep, _Mapping]] = ..., handler: _Optional[str] = ...) -> None: ...
 
 class StepError(_message.Message):
     __slots__ = ("message", "error_class", "details")
@@ -308,7 +348,7 @@ class StepError(_message.Message):
     def __init__(self, message: _Optional[str] = ..., error_class: _Optional[str] = ..., details: _Optional[bytes] = ...) -> None: ...
 
 class StepCall(_message.Message):
-    __slots__ = ("execution_id", "repeat", "concurrent", "error", "result_lost", "nested", "uses_own_key", "is_retried", "end_order")
+    __slots__ = ("execution_id", "repeat", "concurrent", "error", "result_lost", "nested", "uses_own_key", "is_retried", "end_order", "claims_next", "is_unclaimed")
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     REPEAT_FIELD_NUMBER: _ClassVar[int]
     CONCURRENT_FIELD_NUMBER: _ClassVar[int]
@@ -318,6 +358,8 @@ class StepCall(_message.Message):
     USES_OWN_KEY_FIELD_NUMBER: _ClassVar[int]
     IS_RETRIED_FIELD_NUMBER: _ClassVar[int]
     END_ORDER_FIELD_NUMBER: _ClassVar[int]
+    CLAIMS_NEXT_FIELD_NUMBER: _ClassVar[int]
+    IS_UNCLAIMED_FIELD_NUMBER: _ClassVar[int]
     execution_id: int
     repeat: int
     concurrent: bool
@@ -327,7 +369,9 @@ class StepCall(_message.Message):
     uses_own_key: bool
     is_retried: bool
     end_order: int
-    def __init__(self, execution_id: _Optional[int] = ..., repeat: _Optional[int] = ..., concurrent: bool = ..., error: _Optional[_Union[StepError, _Mapping]] = ..., result_lost: bool = ..., nested: bool = ..., uses_own_key: bool = ..., is_retried: bool = ..., end_order: _Optional[int] = ...) -> None: ...
+    claims_next: bool
+    is_unclaimed: bool
+    def __init__(self, execution_id: _Optional[int] = ..., repeat: _Optional[int] = ..., concurrent: bool = ..., error: _Optional[_Union[StepError, _Mapping]] = ..., result_lost: bool = ..., nested: bool = ..., uses_own_key: bool = ..., is_retried: bool = ..., end_order: _Optional[int] = ..., claims_next: bool = ..., is_unclaimed: bool = ...) -> None: ...
 
 class GetJournalRequest(_message.Message):
     __slots__ = ("execution_id", "token", "page_size", "page_token", "read", "start")

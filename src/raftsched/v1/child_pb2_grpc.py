@@ -71,6 +71,16 @@ class ChildServiceStub(object):
                 request_serializer=raftsched_dot_v1_dot_child__pb2.AmendJournalRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_child__pb2.AmendJournalResponse.FromString,
                 _registered_method=True)
+        self.SetCleanup = channel.unary_unary(
+                '/raftsched.v1.ChildService/SetCleanup',
+                request_serializer=raftsched_dot_v1_dot_child__pb2.SetCleanupRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_child__pb2.SetCleanupResponse.FromString,
+                _registered_method=True)
+        self.ContinueAsNew = channel.unary_unary(
+                '/raftsched.v1.ChildService/ContinueAsNew',
+                request_serializer=raftsched_dot_v1_dot_child__pb2.ContinueAsNewRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_child__pb2.ContinueAsNewResponse.FromString,
+                _registered_method=True)
         self.PreviewReplay = channel.unary_unary(
                 '/raftsched.v1.ChildService/PreviewReplay',
                 request_serializer=raftsched_dot_v1_dot_child__pb2.PreviewReplayRequest.SerializeToString,
@@ -134,6 +144,23 @@ class ChildServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def SetCleanup(self, request, context):
+        """Names a job that becomes the execution's child if the execution is cancelled, or withdraws it. It also succeeds
+        after a cancel has ended the lease, until the worker reports that the handler has stopped.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ContinueAsNew(self, request, context):
+        """Asks for the execution's next round, which has this payload and an empty journal. The worker then leaves the
+        handler as after WAIT_OUTCOME_SUSPEND, and the round begins with that report. Fails with FAILED_PRECONDITION while
+        a child is unfinished, or has a failure that no wait has reported, unless its spawn is cancelled.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def PreviewReplay(self, request, context):
         """Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
         where the journal rules out `from_entry`.
@@ -179,6 +206,16 @@ def add_ChildServiceServicer_to_server(servicer, server):
                     servicer.AmendJournal,
                     request_deserializer=raftsched_dot_v1_dot_child__pb2.AmendJournalRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_child__pb2.AmendJournalResponse.SerializeToString,
+            ),
+            'SetCleanup': grpc.unary_unary_rpc_method_handler(
+                    servicer.SetCleanup,
+                    request_deserializer=raftsched_dot_v1_dot_child__pb2.SetCleanupRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_child__pb2.SetCleanupResponse.SerializeToString,
+            ),
+            'ContinueAsNew': grpc.unary_unary_rpc_method_handler(
+                    servicer.ContinueAsNew,
+                    request_deserializer=raftsched_dot_v1_dot_child__pb2.ContinueAsNewRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_child__pb2.ContinueAsNewResponse.SerializeToString,
             ),
             'PreviewReplay': grpc.unary_unary_rpc_method_handler(
                     servicer.PreviewReplay,
@@ -377,6 +414,60 @@ class ChildService(object):
             '/raftsched.v1.ChildService/AmendJournal',
             raftsched_dot_v1_dot_child__pb2.AmendJournalRequest.SerializeToString,
             raftsched_dot_v1_dot_child__pb2.AmendJournalResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SetCleanup(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.ChildService/SetCleanup',
+            raftsched_dot_v1_dot_child__pb2.SetCleanupRequest.SerializeToString,
+            raftsched_dot_v1_dot_child__pb2.SetCleanupResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ContinueAsNew(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.ChildService/ContinueAsNew',
+            raftsched_dot_v1_dot_child__pb2.ContinueAsNewRequest.SerializeToString,
+            raftsched_dot_v1_dot_child__pb2.ContinueAsNewResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -53,6 +53,15 @@ class ChildServiceStub:
     """Lists what an execution's handler has done, in order; see docs/journal-protocol.md."""
     AmendJournal: _grpc.UnaryUnaryMultiCallable[_child_pb2.AmendJournalRequest, _child_pb2.AmendJournalResponse]
     """Records what only the worker can know about a run."""
+    SetCleanup: _grpc.UnaryUnaryMultiCallable[_child_pb2.SetCleanupRequest, _child_pb2.SetCleanupResponse]
+    """Names a job that becomes the execution's child if the execution is cancelled, or withdraws it. It also succeeds
+    after a cancel has ended the lease, until the worker reports that the handler has stopped.
+    """
+    ContinueAsNew: _grpc.UnaryUnaryMultiCallable[_child_pb2.ContinueAsNewRequest, _child_pb2.ContinueAsNewResponse]
+    """Asks for the execution's next round, which has this payload and an empty journal. The worker then leaves the
+    handler as after WAIT_OUTCOME_SUSPEND, and the round begins with that report. Fails with FAILED_PRECONDITION while
+    a child is unfinished, or has a failure that no wait has reported, unless its spawn is cancelled.
+    """
     PreviewReplay: _grpc.UnaryUnaryMultiCallable[_child_pb2.PreviewReplayRequest, _child_pb2.PreviewReplayResponse]
     """Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
     where the journal rules out `from_entry`.
@@ -83,6 +92,15 @@ class ChildServiceAsyncStub(ChildServiceStub):
     """Lists what an execution's handler has done, in order; see docs/journal-protocol.md."""
     AmendJournal: _aio.UnaryUnaryMultiCallable[_child_pb2.AmendJournalRequest, _child_pb2.AmendJournalResponse]  # type: ignore[assignment]
     """Records what only the worker can know about a run."""
+    SetCleanup: _aio.UnaryUnaryMultiCallable[_child_pb2.SetCleanupRequest, _child_pb2.SetCleanupResponse]  # type: ignore[assignment]
+    """Names a job that becomes the execution's child if the execution is cancelled, or withdraws it. It also succeeds
+    after a cancel has ended the lease, until the worker reports that the handler has stopped.
+    """
+    ContinueAsNew: _aio.UnaryUnaryMultiCallable[_child_pb2.ContinueAsNewRequest, _child_pb2.ContinueAsNewResponse]  # type: ignore[assignment]
+    """Asks for the execution's next round, which has this payload and an empty journal. The worker then leaves the
+    handler as after WAIT_OUTCOME_SUSPEND, and the round begins with that report. Fails with FAILED_PRECONDITION while
+    a child is unfinished, or has a failure that no wait has reported, unless its spawn is cancelled.
+    """
     PreviewReplay: _aio.UnaryUnaryMultiCallable[_child_pb2.PreviewReplayRequest, _child_pb2.PreviewReplayResponse]  # type: ignore[assignment]
     """Says what ExecutionService.ReplayDeadLetters would do with a dead letter's journal, and changes nothing. It fails
     where the journal rules out `from_entry`.
@@ -152,6 +170,27 @@ class ChildServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_child_pb2.AmendJournalResponse, _abc.Awaitable[_child_pb2.AmendJournalResponse]]:
         """Records what only the worker can know about a run."""
+
+    @_abc_1.abstractmethod
+    def SetCleanup(
+        self,
+        request: _child_pb2.SetCleanupRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_child_pb2.SetCleanupResponse, _abc.Awaitable[_child_pb2.SetCleanupResponse]]:
+        """Names a job that becomes the execution's child if the execution is cancelled, or withdraws it. It also succeeds
+        after a cancel has ended the lease, until the worker reports that the handler has stopped.
+        """
+
+    @_abc_1.abstractmethod
+    def ContinueAsNew(
+        self,
+        request: _child_pb2.ContinueAsNewRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_child_pb2.ContinueAsNewResponse, _abc.Awaitable[_child_pb2.ContinueAsNewResponse]]:
+        """Asks for the execution's next round, which has this payload and an empty journal. The worker then leaves the
+        handler as after WAIT_OUTCOME_SUSPEND, and the round begins with that report. Fails with FAILED_PRECONDITION while
+        a child is unfinished, or has a failure that no wait has reported, unless its spawn is cancelled.
+        """
 
     @_abc_1.abstractmethod
     def PreviewReplay(

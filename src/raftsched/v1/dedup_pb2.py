@@ -28,15 +28,15 @@ from raftsched.v1 import child_pb2 as raftsched_dot_v1_dot_child__pb2
 from raftsched.v1 import job_pb2 as raftsched_dot_v1_dot_job__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18raftsched/v1/dedup.proto\x12\x0craftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/child.proto\x1a\x16raftsched/v1/job.proto\"\x83\x02\n\x0c\x43laimRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0b\n\x03key\x18\x02 \x01(\t\x12\r\n\x05token\x18\x03 \x01(\x06\x12\'\n\x04keep\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x14\n\x0c\x65xecution_id\x18\x05 \x01(\x04\x12\x1d\n\x15keep_while_unfinished\x18\x06 \x01(\x08\x12$\n\x04step\x18\x07 \x01(\x0b\x32\x16.raftsched.v1.StepCall\x12\x15\n\rrecords_start\x18\x08 \x01(\x08\x12\x11\n\tread_only\x18\t \x01(\x08\x12\x16\n\x0estarts_attempt\x18\n \x01(\x08\"\xbd\x01\n\rClaimResponse\x12\x0f\n\x07\x63laimed\x18\x01 \x01(\x08\x12\x11\n\tcompleted\x18\x02 \x01(\x08\x12\x0e\n\x06result\x18\x03 \x01(\x0c\x12\x13\n\x0bowner_token\x18\x04 \x01(\x06\x12/\n\x0b\x65xpire_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\r\n\x05index\x18\x06 \x01(\x04\x12\x10\n\x08step_key\x18\x07 \x01(\t\x12\x11\n\tis_spared\x18\x08 \x01(\x08\"\x99\x01\n\x0f\x43ompleteRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0b\n\x03key\x18\x02 \x01(\t\x12\r\n\x05token\x18\x03 \x01(\x06\x12\x0e\n\x06result\x18\x04 \x01(\x0c\x12$\n\x04step\x18\x05 \x01(\x0b\x32\x16.raftsched.v1.StepCall\x12!\n\x03put\x18\x06 \x01(\x0b\x32\x14.raftsched.v1.KeyPut\"Y\n\x06KeyPut\x12\'\n\x04keep\x18\x01 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"!\n\x10\x43ompleteResponse\x12\r\n\x05index\x18\x01 \x01(\x04\"w\n\x15\x42ulkChangeKeysRequest\x12\x32\n\x0b\x63ompletions\x18\x01 \x03(\x0b\x32\x1d.raftsched.v1.CompleteRequest\x12*\n\x06\x63laims\x18\x02 \x03(\x0b\x32\x1a.raftsched.v1.ClaimRequest\"D\n\x16\x42ulkChangeKeysResponse\x12*\n\x08outcomes\x18\x01 \x03(\x0b\x32\x18.raftsched.v1.KeyOutcome\"\xa7\x01\n\nKeyOutcome\x12\x34\n\ncompletion\x18\x01 \x01(\x0b\x32\x1e.raftsched.v1.CompleteResponseH\x00\x12,\n\x05\x63laim\x18\x02 \x01(\x0b\x32\x1b.raftsched.v1.ClaimResponseH\x00\x12*\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x19.raftsched.v1.CreateErrorH\x00\x42\t\n\x07outcome\"o\n\x10WriteKeysRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12&\n\x06writes\x18\x02 \x03(\x0b\x32\x16.raftsched.v1.KeyWrite\x12\x0e\n\x06writer\x18\x03 \x01(\x06\x12\x10\n\x08sequence\x18\x04 \x01(\x04\"\xa0\x02\n\x08KeyWrite\x12\'\n\x06\x61\x63tion\x18\x01 \x01(\x0e\x32\x17.raftsched.v1.KeyAction\x12\x0b\n\x03key\x18\x02 \x01(\t\x12\r\n\x05value\x18\x03 \x01(\x0c\x12\'\n\x04keep\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x14\n\x0ckeep_forever\x18\x05 \x01(\x08\x12\x10\n\x08is_final\x18\x06 \x01(\x08\x12\x10\n\x08set_name\x18\x07 \x01(\t\x12\x15\n\x08position\x18\x08 \x01(\rH\x00\x88\x01\x01\x12\x0c\n\x04size\x18\t \x01(\r\x12\x12\n\ngeneration\x18\n \x01(\x06\x12\x17\n\nif_version\x18\x0b \x01(\x06H\x01\x88\x01\x01\x42\x0b\n\t_positionB\r\n\x0b_if_version\"I\n\x11WriteKeysResponse\x12%\n\x04sets\x18\x01 \x03(\x0b\x32\x17.raftsched.v1.SetStatus\x12\r\n\x05index\x18\x02 \x01(\x04\"a\n\tSetStatus\x12\x12\n\ngeneration\x18\x01 \x01(\x06\x12\x14\n\x0cmember_count\x18\x02 \x01(\x04\x12\x19\n\x0c\x63ompleted_by\x18\x03 \x01(\tH\x00\x88\x01\x01\x42\x0f\n\r_completed_by\"t\n\x0eGetKeysRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12&\n\x04keys\x18\x02 \x03(\x0b\x32\x18.raftsched.v1.KeyVersion\x12\'\n\x04wait\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\"*\n\nKeyVersion\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x0f\n\x07version\x18\x02 \x01(\x06\"Z\n\x0fGetKeysResponse\x12&\n\x06values\x18\x01 \x03(\x0b\x32\x16.raftsched.v1.KeyValue\x12\x10\n\x08has_more\x18\x02 \x01(\x08\x12\r\n\x05index\x18\x03 \x01(\x04\"I\n\x08KeyValue\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c\x12\x0f\n\x07version\x18\x03 \x01(\x06\x12\x10\n\x08is_final\x18\x04 \x01(\x08\"\xa0\x01\n\x15ListSetMembersRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x10\n\x08set_name\x18\x02 \x01(\t\x12\x12\n\ngeneration\x18\x03 \x01(\x06\x12\x11\n\tpage_size\x18\x04 \x01(\r\x12\x12\n\npage_token\x18\x05 \x01(\t\x12\'\n\x04read\x18\x06 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"\x93\x01\n\x16ListSetMembersResponse\x12(\n\x07members\x18\x01 \x03(\x0b\x32\x17.raftsched.v1.SetMember\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\'\n\x06status\x18\x03 \x01(\x0b\x32\x17.raftsched.v1.SetStatus\x12\r\n\x05index\x18\x04 \x01(\x04\"K\n\tSetMember\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c\x12\x15\n\x08position\x18\x03 \x01(\rH\x00\x88\x01\x01\x42\x0b\n\t_position*\xbf\x01\n\tKeyAction\x12\x1a\n\x16KEY_ACTION_UNSPECIFIED\x10\x00\x12\x12\n\x0eKEY_ACTION_PUT\x10\x01\x12\x15\n\x11KEY_ACTION_DELETE\x10\x02\x12\x13\n\x0fKEY_ACTION_JOIN\x10\x03\x12\x14\n\x10KEY_ACTION_LEAVE\x10\x04\x12\x15\n\x11KEY_ACTION_EXPECT\x10\x05\x12\x13\n\x0fKEY_ACTION_GROW\x10\x06\x12\x14\n\x10KEY_ACTION_CLEAR\x10\x07\x32\xeb\x03\n\x0c\x44\x65\x64upService\x12@\n\x05\x43laim\x12\x1a.raftsched.v1.ClaimRequest\x1a\x1b.raftsched.v1.ClaimResponse\x12I\n\x08\x43omplete\x12\x1d.raftsched.v1.CompleteRequest\x1a\x1e.raftsched.v1.CompleteResponse\x12[\n\x0e\x42ulkChangeKeys\x12#.raftsched.v1.BulkChangeKeysRequest\x1a$.raftsched.v1.BulkChangeKeysResponse\x12L\n\tWriteKeys\x12\x1e.raftsched.v1.WriteKeysRequest\x1a\x1f.raftsched.v1.WriteKeysResponse\x12\x46\n\x07GetKeys\x12\x1c.raftsched.v1.GetKeysRequest\x1a\x1d.raftsched.v1.GetKeysResponse\x12[\n\x0eListSetMembers\x12#.raftsched.v1.ListSetMembersRequest\x1a$.raftsched.v1.ListSetMembersResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18raftsched/v1/dedup.proto\x12\x0craftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/child.proto\x1a\x16raftsched/v1/job.proto\"\x83\x02\n\x0c\x43laimRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0b\n\x03key\x18\x02 \x01(\t\x12\r\n\x05token\x18\x03 \x01(\x06\x12\'\n\x04keep\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x14\n\x0c\x65xecution_id\x18\x05 \x01(\x04\x12\x1d\n\x15keep_while_unfinished\x18\x06 \x01(\x08\x12$\n\x04step\x18\x07 \x01(\x0b\x32\x16.raftsched.v1.StepCall\x12\x15\n\rrecords_start\x18\x08 \x01(\x08\x12\x11\n\tread_only\x18\t \x01(\x08\x12\x16\n\x0estarts_attempt\x18\n \x01(\x08\"\xbd\x01\n\rClaimResponse\x12\x0f\n\x07\x63laimed\x18\x01 \x01(\x08\x12\x11\n\tcompleted\x18\x02 \x01(\x08\x12\x0e\n\x06result\x18\x03 \x01(\x0c\x12\x13\n\x0bowner_token\x18\x04 \x01(\x06\x12/\n\x0b\x65xpire_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\r\n\x05index\x18\x06 \x01(\x04\x12\x10\n\x08step_key\x18\x07 \x01(\t\x12\x11\n\tis_spared\x18\x08 \x01(\x08\"\x99\x01\n\x0f\x43ompleteRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0b\n\x03key\x18\x02 \x01(\t\x12\r\n\x05token\x18\x03 \x01(\x06\x12\x0e\n\x06result\x18\x04 \x01(\x0c\x12$\n\x04step\x18\x05 \x01(\x0b\x32\x16.raftsched.v1.StepCall\x12!\n\x03put\x18\x06 \x01(\x0b\x32\x14.raftsched.v1.KeyPut\"Y\n\x06KeyPut\x12\'\n\x04keep\x18\x01 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"8\n\x10\x43ompleteResponse\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x15\n\rstep_key_seed\x18\x02 \x01(\t\"w\n\x15\x42ulkChangeKeysRequest\x12\x32\n\x0b\x63ompletions\x18\x01 \x03(\x0b\x32\x1d.raftsched.v1.CompleteRequest\x12*\n\x06\x63laims\x18\x02 \x03(\x0b\x32\x1a.raftsched.v1.ClaimRequest\"D\n\x16\x42ulkChangeKeysResponse\x12*\n\x08outcomes\x18\x01 \x03(\x0b\x32\x18.raftsched.v1.KeyOutcome\"\xa7\x01\n\nKeyOutcome\x12\x34\n\ncompletion\x18\x01 \x01(\x0b\x32\x1e.raftsched.v1.CompleteResponseH\x00\x12,\n\x05\x63laim\x18\x02 \x01(\x0b\x32\x1b.raftsched.v1.ClaimResponseH\x00\x12*\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x19.raftsched.v1.CreateErrorH\x00\x42\t\n\x07outcome\"o\n\x10WriteKeysRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12&\n\x06writes\x18\x02 \x03(\x0b\x32\x16.raftsched.v1.KeyWrite\x12\x0e\n\x06writer\x18\x03 \x01(\x06\x12\x10\n\x08sequence\x18\x04 \x01(\x04\"\xa0\x02\n\x08KeyWrite\x12\'\n\x06\x61\x63tion\x18\x01 \x01(\x0e\x32\x17.raftsched.v1.KeyAction\x12\x0b\n\x03key\x18\x02 \x01(\t\x12\r\n\x05value\x18\x03 \x01(\x0c\x12\'\n\x04keep\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x14\n\x0ckeep_forever\x18\x05 \x01(\x08\x12\x10\n\x08is_final\x18\x06 \x01(\x08\x12\x10\n\x08set_name\x18\x07 \x01(\t\x12\x15\n\x08position\x18\x08 \x01(\rH\x00\x88\x01\x01\x12\x0c\n\x04size\x18\t \x01(\r\x12\x12\n\ngeneration\x18\n \x01(\x06\x12\x17\n\nif_version\x18\x0b \x01(\x06H\x01\x88\x01\x01\x42\x0b\n\t_positionB\r\n\x0b_if_version\"I\n\x11WriteKeysResponse\x12%\n\x04sets\x18\x01 \x03(\x0b\x32\x17.raftsched.v1.SetStatus\x12\r\n\x05index\x18\x02 \x01(\x04\"a\n\tSetStatus\x12\x12\n\ngeneration\x18\x01 \x01(\x06\x12\x14\n\x0cmember_count\x18\x02 \x01(\x04\x12\x19\n\x0c\x63ompleted_by\x18\x03 \x01(\tH\x00\x88\x01\x01\x42\x0f\n\r_completed_by\"t\n\x0eGetKeysRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12&\n\x04keys\x18\x02 \x03(\x0b\x32\x18.raftsched.v1.KeyVersion\x12\'\n\x04wait\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\"*\n\nKeyVersion\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x0f\n\x07version\x18\x02 \x01(\x06\"Z\n\x0fGetKeysResponse\x12&\n\x06values\x18\x01 \x03(\x0b\x32\x16.raftsched.v1.KeyValue\x12\x10\n\x08has_more\x18\x02 \x01(\x08\x12\r\n\x05index\x18\x03 \x01(\x04\"I\n\x08KeyValue\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c\x12\x0f\n\x07version\x18\x03 \x01(\x06\x12\x10\n\x08is_final\x18\x04 \x01(\x08\"\xa0\x01\n\x15ListSetMembersRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x10\n\x08set_name\x18\x02 \x01(\t\x12\x12\n\ngeneration\x18\x03 \x01(\x06\x12\x11\n\tpage_size\x18\x04 \x01(\r\x12\x12\n\npage_token\x18\x05 \x01(\t\x12\'\n\x04read\x18\x06 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"\x93\x01\n\x16ListSetMembersResponse\x12(\n\x07members\x18\x01 \x03(\x0b\x32\x17.raftsched.v1.SetMember\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\'\n\x06status\x18\x03 \x01(\x0b\x32\x17.raftsched.v1.SetStatus\x12\r\n\x05index\x18\x04 \x01(\x04\"K\n\tSetMember\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c\x12\x15\n\x08position\x18\x03 \x01(\rH\x00\x88\x01\x01\x42\x0b\n\t_position*\xbf\x01\n\tKeyAction\x12\x1a\n\x16KEY_ACTION_UNSPECIFIED\x10\x00\x12\x12\n\x0eKEY_ACTION_PUT\x10\x01\x12\x15\n\x11KEY_ACTION_DELETE\x10\x02\x12\x13\n\x0fKEY_ACTION_JOIN\x10\x03\x12\x14\n\x10KEY_ACTION_LEAVE\x10\x04\x12\x15\n\x11KEY_ACTION_EXPECT\x10\x05\x12\x13\n\x0fKEY_ACTION_GROW\x10\x06\x12\x14\n\x10KEY_ACTION_CLEAR\x10\x07\x32\xeb\x03\n\x0c\x44\x65\x64upService\x12@\n\x05\x43laim\x12\x1a.raftsched.v1.ClaimRequest\x1a\x1b.raftsched.v1.ClaimResponse\x12I\n\x08\x43omplete\x12\x1d.raftsched.v1.CompleteRequest\x1a\x1e.raftsched.v1.CompleteResponse\x12[\n\x0e\x42ulkChangeKeys\x12#.raftsched.v1.BulkChangeKeysRequest\x1a$.raftsched.v1.BulkChangeKeysResponse\x12L\n\tWriteKeys\x12\x1e.raftsched.v1.WriteKeysRequest\x1a\x1f.raftsched.v1.WriteKeysResponse\x12\x46\n\x07GetKeys\x12\x1c.raftsched.v1.GetKeysRequest\x1a\x1d.raftsched.v1.GetKeysResponse\x12[\n\x0eListSetMembers\x12#.raftsched.v1.ListSetMembersRequest\x1a$.raftsched.v1.ListSetMembersResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftsched.v1.dedup_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_KEYACTION']._serialized_start=2552
-  _globals['_KEYACTION']._serialized_end=2743
+  _globals['_KEYACTION']._serialized_start=2575
+  _globals['_KEYACTION']._serialized_end=2766
   _globals['_CLAIMREQUEST']._serialized_start=158
   _globals['_CLAIMREQUEST']._serialized_end=417
   _globals['_CLAIMRESPONSE']._serialized_start=420
@@ -46,35 +46,35 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_KEYPUT']._serialized_start=767
   _globals['_KEYPUT']._serialized_end=856
   _globals['_COMPLETERESPONSE']._serialized_start=858
-  _globals['_COMPLETERESPONSE']._serialized_end=891
-  _globals['_BULKCHANGEKEYSREQUEST']._serialized_start=893
-  _globals['_BULKCHANGEKEYSREQUEST']._serialized_end=1012
-  _globals['_BULKCHANGEKEYSRESPONSE']._serialized_start=1014
-  _globals['_BULKCHANGEKEYSRESPONSE']._serialized_end=1082
-  _globals['_KEYOUTCOME']._serialized_start=1085
-  _globals['_KEYOUTCOME']._serialized_end=1252
-  _globals['_WRITEKEYSREQUEST']._serialized_start=1254
-  _globals['_WRITEKEYSREQUEST']._serialized_end=1365
-  _globals['_KEYWRITE']._serialized_start=1368
-  _globals['_KEYWRITE']._serialized_end=1656
-  _globals['_WRITEKEYSRESPONSE']._serialized_start=1658
-  _globals['_WRITEKEYSRESPONSE']._serialized_end=1731
-  _globals['_SETSTATUS']._serialized_start=1733
-  _globals['_SETSTATUS']._serialized_end=1830
-  _globals['_GETKEYSREQUEST']._serialized_start=1832
-  _globals['_GETKEYSREQUEST']._serialized_end=1948
-  _globals['_KEYVERSION']._serialized_start=1950
-  _globals['_KEYVERSION']._serialized_end=1992
-  _globals['_GETKEYSRESPONSE']._serialized_start=1994
-  _globals['_GETKEYSRESPONSE']._serialized_end=2084
-  _globals['_KEYVALUE']._serialized_start=2086
-  _globals['_KEYVALUE']._serialized_end=2159
-  _globals['_LISTSETMEMBERSREQUEST']._serialized_start=2162
-  _globals['_LISTSETMEMBERSREQUEST']._serialized_end=2322
-  _globals['_LISTSETMEMBERSRESPONSE']._serialized_start=2325
-  _globals['_LISTSETMEMBERSRESPONSE']._serialized_end=2472
-  _globals['_SETMEMBER']._serialized_start=2474
-  _globals['_SETMEMBER']._serialized_end=2549
-  _globals['_DEDUPSERVICE']._serialized_start=2746
-  _globals['_DEDUPSERVICE']._serialized_end=3237
+  _globals['_COMPLETERESPONSE']._serialized_end=914
+  _globals['_BULKCHANGEKEYSREQUEST']._serialized_start=916
+  _globals['_BULKCHANGEKEYSREQUEST']._serialized_end=1035
+  _globals['_BULKCHANGEKEYSRESPONSE']._serialized_start=1037
+  _globals['_BULKCHANGEKEYSRESPONSE']._serialized_end=1105
+  _globals['_KEYOUTCOME']._serialized_start=1108
+  _globals['_KEYOUTCOME']._serialized_end=1275
+  _globals['_WRITEKEYSREQUEST']._serialized_start=1277
+  _globals['_WRITEKEYSREQUEST']._serialized_end=1388
+  _globals['_KEYWRITE']._serialized_start=1391
+  _globals['_KEYWRITE']._serialized_end=1679
+  _globals['_WRITEKEYSRESPONSE']._serialized_start=1681
+  _globals['_WRITEKEYSRESPONSE']._serialized_end=1754
+  _globals['_SETSTATUS']._serialized_start=1756
+  _globals['_SETSTATUS']._serialized_end=1853
+  _globals['_GETKEYSREQUEST']._serialized_start=1855
+  _globals['_GETKEYSREQUEST']._serialized_end=1971
+  _globals['_KEYVERSION']._serialized_start=1973
+  _globals['_KEYVERSION']._serialized_end=2015
+  _globals['_GETKEYSRESPONSE']._serialized_start=2017
+  _globals['_GETKEYSRESPONSE']._serialized_end=2107
+  _globals['_KEYVALUE']._serialized_start=2109
+  _globals['_KEYVALUE']._serialized_end=2182
+  _globals['_LISTSETMEMBERSREQUEST']._serialized_start=2185
+  _globals['_LISTSETMEMBERSREQUEST']._serialized_end=2345
+  _globals['_LISTSETMEMBERSRESPONSE']._serialized_start=2348
+  _globals['_LISTSETMEMBERSRESPONSE']._serialized_end=2495
+  _globals['_SETMEMBER']._serialized_start=2497
+  _globals['_SETMEMBER']._serialized_end=2572
+  _globals['_DEDUPSERVICE']._serialized_start=2769
+  _globals['_DEDUPSERVICE']._serialized_end=3260
 # @@protoc_insertion_point(module_scope)

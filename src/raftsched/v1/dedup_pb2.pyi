@@ -98,10 +98,12 @@ class KeyPut(_message.Message):
     def __init__(self, keep: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[str] = ...) -> None: ...
 
 class CompleteResponse(_message.Message):
-    __slots__ = ("index",)
+    __slots__ = ("index", "step_key_seed")
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    STEP_KEY_SEED_FIELD_NUMBER: _ClassVar[int]
     index: int
-    def __init__(self, index: _Optional[int] = ...) -> None: ...
+    step_key_seed: str
+    def __init__(self, index: _Optional[int] = ..., step_key_seed: _Optional[str] = ...) -> None: ...
 
 class BulkChangeKeysRequest(_message.Message):
     __slots__ = ("completions", "claims")

@@ -25,6 +25,7 @@ COMMENTS = {
     'raftsched.v1.KeyPut': 'A call that contains a put needs the role editor, and is refused as a whole while the disks are nearly full.',
     'raftsched.v1.KeyPut.keep': 'How long the key is kept, 1 s to 1 year; 7 days when unset.',
     'raftsched.v1.KeyPut.request_id': 'Makes a retry change nothing, so that it cannot undo a later put. Several keys may share one id.',
+    'raftsched.v1.CompleteResponse.step_key_seed': 'Set if the completion stands for the claim of a new step that follows at once; see StepCall.claims_next. That step\'s idempotency key is the run\'s key, "-", and the first 16 hexadecimal digits, in lower case, of the SHA-256 hash of this text followed by the step\'s name.',
     'raftsched.v1.BulkChangeKeysRequest': 'Contains 1–250 completions and claims in total, of up to 1 MiB together.',
     'raftsched.v1.BulkChangeKeysResponse.outcomes': 'One for each completion, then one for each claim, in the order of the requests.',
     'raftsched.v1.KeyOutcome.error': 'The error that Complete or Claim would have returned.',

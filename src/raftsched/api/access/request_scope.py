@@ -221,7 +221,7 @@ class _RequestCheck:
         and `check` refuses the request if that resource is in another namespace.
         """
         kind = message.DESCRIPTOR.name
-        if kind == "Job" and self._name in ("UpdateJobRequest", "SpawnChildrenRequest"):
+        if kind == "Job" and self._name in ("UpdateJobRequest", "SpawnChildrenRequest", "SetCleanupRequest"):
             return self._namespace
         if not _EMPTY_MEANS_ALL.fullmatch(kind) or (kind == "AuditFilter" and message.job_name):
             return inherited

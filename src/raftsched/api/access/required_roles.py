@@ -134,7 +134,7 @@ _SERVICES: dict[str, dict[Rule, str]] = {
         _ANYONE: "ListChildren GetJournal",
         _VIEW: "PreviewReplay",
         _START: "SignalJob",
-        Rule((ROLE_WORKER,), runs=True): "SpawnChildren CheckWait CancelChildren AmendJournal",
+        Rule((ROLE_WORKER,), runs=True): "SpawnChildren CheckWait CancelChildren AmendJournal SetCleanup ContinueAsNew",
     },
     "Worker": {Rule((ROLE_WORKER,), runs=True, hosts=True): "Connect"},
     "Cluster": {

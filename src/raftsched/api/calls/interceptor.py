@@ -68,6 +68,8 @@ MAX_REQUEST_BYTES = {
     "/raftsched.v1.ApplyService/SyncSchedules": MAX_JOB_REQUEST_BYTES,
     "/raftsched.v1.ApplyService/ReportSchedules": MAX_JOB_REQUEST_BYTES,
     "/raftsched.v1.BulkService/CreateBulkAction": 8 << 20,
+    "/raftsched.v1.ChildService/ContinueAsNew": MAX_JOB_REQUEST_BYTES,
+    "/raftsched.v1.ChildService/SetCleanup": MAX_JOB_REQUEST_BYTES,
     "/raftsched.v1.ChildService/SpawnChildren": MAX_JOB_REQUEST_BYTES,
     "/raftsched.v1.DedupService/Complete": STEP_RESULT_MAX_BYTES + MAX_OTHER_REQUEST_BYTES,
     "/raftsched.v1.DedupService/WriteKeys": MAX_JOB_REQUEST_BYTES,

@@ -141,6 +141,37 @@ def amend_command(request: child_pb2.AmendJournalRequest) -> command_pb2.Command
     return command_pb2.Command(amend_journal=request)
 
 
+def cleanup_command(request: child_pb2.SetCleanupRequest) -> command_pb2.Command:
+    """Returns the command without its job, which `cleanup_page` converts."""
+    _check_lease(request.execution_id, request.token)
+    if not request.name:
+        raise InvalidField(f"empty; 1–{limits.CLEANUP_NAME_MAX_LENGTH} characters are allowed", field="name")
+    validate.check_text(request.name, limits.CLEANUP_NAME_MAX_LENGTH, "name")
+    cleanup = command_pb2.SetCleanup(
+        execution=request.execution_id, token=request.token, name=request.name, repeat=request.repeat
+    )
+    return command_pb2.Command(set_cleanup=cleanup)
+
+
+def cleanup_page(job: job_pb2.Job, parent: ParentSettings, now_ms: int, level: int) -> command_pb2.CreateJobs:
+    if (kind := job.WhichOneof("schedule")) and getattr(job, kind).ByteSize():
+        raise InvalidField(
+            "does not apply to a cleanup, which runs when its flow is cancelled", field=f"cleanup.{kind}"
+        )
+    job.ClearField("schedule")
+    try:
+        return page_of([job], parent, now_ms, level)
+    except InvalidField as error:
+        error.field = error.field.replace("jobs[0]", "cleanup")
+        raise
+
+
+def continue_command(request: child_pb2.ContinueAsNewRequest) -> command_pb2.Command:
+    _check_lease(request.execution_id, request.token)
+    validate.check_payload(request.payload)
+    return command_pb2.Command(continue_as_new=request)
+
+
 def signal_command(request: child_pb2.SignalJobRequest) -> command_pb2.Command:
     """Returns the command without its job, whose name may have to be resolved."""
     if request.execution_id and (request.id or request.HasField("name")):

@@ -14,7 +14,7 @@ from raftsched.api.jobs.messages import counts_message
 from raftsched.api.jobs.names import resolve_job
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.inputs.validate import check_id
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, LeaseOver, ReadTimeout, SignalConflict
 from raftsched.state.machine import TOKEN_POSITION_BITS
 from raftsched.state.queries.children import find_signal, is_being_cancelled, list_children, trace_to_inherit
@@ -26,6 +26,8 @@ from raftsched.state.results import JournalAmended, Repeated, Signalled, Spawned
 from raftsched.store import id_columns
 from raftsched.store.environment import View
 from raftsched.v1 import child_pb2, child_pb2_grpc, execution_pb2, job_pb2
+
+_UnderLease = child_pb2.SpawnChildrenRequest | child_pb2.SetCleanupRequest | child_pb2.ContinueAsNewRequest
 
 
 class ChildService(child_pb2_grpc.ChildServiceServicer):
@@ -51,7 +53,28 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
             spawn=spawned.spawn, count=spawned.count, index=self._gate.response_index
         )
 
-    async def _parent(self, request: child_pb2.SpawnChildrenRequest, context: RpcContext) -> commands.ParentSettings:
+    async def SetCleanup(
+        self, request: child_pb2.SetCleanupRequest, context: RpcContext
+    ) -> child_pb2.SetCleanupResponse:
+        command, parent = commands.cleanup_command(request), await self._parent(request, context)
+        levels.require(levels.CLEANUPS, self._gate.core.machine.level, field="name")
+        if request.HasField("cleanup"):
+            command.trace = parent.trace
+            page = commands.cleanup_page(request.cleanup, parent, self._wall_ms(), self._gate.level)
+            command.set_cleanup.create.CopyFrom(page)
+        await self._gate.submit(command, context)
+        return child_pb2.SetCleanupResponse(index=self._gate.response_index)
+
+    async def ContinueAsNew(
+        self, request: child_pb2.ContinueAsNewRequest, context: RpcContext
+    ) -> child_pb2.ContinueAsNewResponse:
+        command = commands.continue_command(request)
+        await self._parent(request, context)
+        levels.require(levels.ROUNDS, self._gate.core.machine.level, field="payload")
+        await self._gate.submit(command, context)
+        return child_pb2.ContinueAsNewResponse(index=self._gate.response_index)
+
+    async def _parent(self, request: _UnderLease, context: RpcContext) -> commands.ParentSettings:
         """Reads the parent from a state that is at least as new as its lease. Raises LeaseOver."""
 
         def read(view: View) -> commands.ParentSettings | None:

@@ -25,7 +25,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import disk_refusal, key_writes, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.commands.dedup import is_step_key
-from raftsched.state.results import KeyClaimed, KeysChanged, KeysWritten, Rejected, Result
+from raftsched.state.results import KeyClaimed, KeysChanged, KeysWritten, NextStepClaimed, Rejected, Result
 from raftsched.state.rules.children.steps import check_error
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.store import keys
@@ -133,6 +133,9 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
             return found
         if (refusal := self._gate.core.refusal_of_work()) is None or not disk_refusal.is_suspension(refusal):
             return await self._submit(command, context)
+        for completion in change.completions:
+            if completion.step.claims_next:
+                completion.step.claims_next = False
         passes = [claim.read_only or claim.records_start or claim.starts_attempt for claim in change.claims]
         rest = command_pb2.ChangeKeys(completions=change.completions, claims=compress(change.claims, passes))
         passes = [True] * len(change.completions) + passes
@@ -149,7 +152,10 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         if isinstance(result, Rejected):
             return dedup_pb2.KeyOutcome(error=outcome_error(result.error))
         if not isinstance(result, KeyClaimed):
-            return dedup_pb2.KeyOutcome(completion=dedup_pb2.CompleteResponse(index=self._gate.response_index))
+            completion = dedup_pb2.CompleteResponse(index=self._gate.response_index)
+            if isinstance(result, NextStepClaimed):
+                completion.step_key_seed = result.key_seed
+            return dedup_pb2.KeyOutcome(completion=completion)
         claim = dedup_pb2.ClaimResponse(
             claimed=result.claimed,
             completed=result.completed,

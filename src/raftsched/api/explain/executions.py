@@ -5,6 +5,7 @@ A waiting execution gets the causes of its wait, from `obstacles.py`. A finished
 
 from raftsched.api.alerts.details import read_details
 from raftsched.api.explain.circuits import circuits_first
+from raftsched.api.explain.cleanups import explain_cleanups
 from raftsched.api.explain.context import ExplainContext, make_explanation
 from raftsched.api.explain.ejections import ejections_of_execution
 from raftsched.api.explain.job_keys import CANCELLED_REMEDY, explain_deferred
@@ -194,9 +195,9 @@ def _cancelled(
     is_replaceable = settings.has_key or settings.overlap == job_pb2.OVERLAP_POLICY_REPLACE
     replaced = ", or replaced by a newer run" if is_replaceable else ""
     remedy = CANCELLED_REMEDY if settings.has_key else "the audit trail shows who did it"
-    return cancelled_with_tree(ctx, row.job, subject) or make_explanation(
-        "CANCELLED", f"{subject} was cancelled{replaced}", remedy, f"audit --job {row.job}"
-    )
+    summary = f"{subject} was cancelled{replaced}"
+    found = explain_cleanups(ctx, record.id, summary) or cancelled_with_tree(ctx, row.job, subject)
+    return found or make_explanation("CANCELLED", summary, remedy, f"audit --job {row.job}")
 
 
 def _error_class(ctx: ExplainContext, record: ExecutionRecord) -> str:

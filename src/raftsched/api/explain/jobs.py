@@ -8,6 +8,7 @@ from itertools import islice
 
 from raftsched.api.explain.backfills import explain_backfill
 from raftsched.api.explain.circuits import circuits_first
+from raftsched.api.explain.cleanups import explain_cleanups
 from raftsched.api.explain.context import ExplainContext, make_explanation, pause_words, reason_of, remove_advice
 from raftsched.api.explain.ejections import ejections_of_profile
 from raftsched.api.explain.executions import explain_execution
@@ -135,7 +136,8 @@ def explain_state(ctx: ExplainContext, job: JobRecord) -> list[Explanation]:
         case rows.JOB_CANCELLED:
             summary = f"{name} was cancelled on {ctx.at(job.row.cancelled_ms)}"
             summary += ", by a caller or by a newer send with its key" if job.key else ""
-            found = cancelled_with_tree(ctx, job.id, name) or make_explanation(
+            of_flow = explain_cleanups(ctx, job.row.last_execution, summary) or cancelled_with_tree(ctx, job.id, name)
+            found = of_flow or make_explanation(
                 "CANCELLED", summary, CANCELLED_REMEDY if job.key else "register the job again", f"audit --job {job.id}"
             )
         case rows.JOB_COMPLETED:

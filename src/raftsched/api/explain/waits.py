@@ -16,9 +16,9 @@ def cancelled_with_tree(ctx: ExplainContext, job: int, subject: str) -> Explanat
     if (siblings := families.range_of(ctx.view, job)) is None:
         return None
     family = families.get(ctx.view, siblings.family)
-    if families.get_spawn(ctx.view, family.id, siblings.spawn).cancelled:
+    if (spawn := families.get_spawn(ctx.view, family.id, siblings.spawn)).cancelled:
         cause = "has cancelled the children of that spawn"
-    elif family.cancelled:
+    elif family.cancelled and not spawn.is_cleanup:
         cause = "was cancelled or discarded"
     else:
         return None

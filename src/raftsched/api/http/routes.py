@@ -61,6 +61,8 @@ ROUTES = (
     Route("GET", "/api/executions/{execution_id}/replay-preview", "Child.PreviewReplay"),
     Route("POST", "/api/executions/{execution_id}/journal:amend", "Child.AmendJournal"),
     Route("POST", "/api/executions/{execution_id}:check-wait", "Child.CheckWait"),
+    Route("POST", "/api/executions/{execution_id}:set-cleanup", "Child.SetCleanup"),
+    Route("POST", "/api/executions/{execution_id}:continue-as-new", "Child.ContinueAsNew"),
     Route("GET", "/api/dead-letter", "Execution.ListDeadLetters"),
     Route("POST", "/api/dead-letter:replay", "Execution.ReplayDeadLetters"),
     Route("POST", "/api/dead-letter:discard", "Execution.DiscardDeadLetters"),

@@ -154,6 +154,7 @@ def _facts(found: Execution) -> list[tuple[str, Any]]:
         *family_facts(found),
         ("error", main_line(found.error) if found.state in (ExecutionState.FAILED, ExecutionState.DEAD_LETTER) else ""),
         ("replayed as", found.replayed_as),
+        ("earlier rounds", found.journal and found.journal.round),
         ("warning", found.journal and found.journal.warning),
     ]
 
@@ -193,6 +194,8 @@ def _label(entry: JournalEntry) -> str:
 def _details(entry: JournalEntry, *, is_live: bool) -> Iterator[str]:
     if entry.children and not entry.signals and entry.type is not JournalEntryType.CANCEL:
         yield f"children: {counts_text(entry.children)}"
+    if entry.type is JournalEntryType.CLEANUP:
+        yield f"a cancel starts {entry.handler}" if entry.handler else "withdrawn"
     if entry.fail_fast:
         yield "ends at the first failure"
     if entry.signal and len(entry.signals) > 1:

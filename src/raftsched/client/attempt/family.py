@@ -1,4 +1,4 @@
-"""The spawns, waits, sleeps and patches of one run of a handler. `Context` documents them for users."""
+"""The spawns, waits, sleeps, patches and cleanups of one run of a handler. `Context` documents them for users."""
 
 import itertools
 from collections import Counter
@@ -6,16 +6,18 @@ from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable
 from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
-from typing import Any
+from typing import Any, NoReturn
 
 from raftsched.client.attempt.children import Children
 from raftsched.client.attempt.dedup import Calls
-from raftsched.client.errors import ChildFailed, InvalidField, NoResult, WaitTimeout, permanent
+from raftsched.client.errors import ChildFailed, InvalidField, NoResult, RaftschedError, WaitTimeout, permanent
 from raftsched.client.flows import sleeps, timeouts
-from raftsched.client.flows.journal import PATCH, SLEEP_SIGNAL, SPAWN, WAIT, Identity, is_sleep_signal
+from raftsched.client.flows.journal import CLEANUP, PATCH, SLEEP_SIGNAL, SPAWN, WAIT, Identity, is_sleep_signal
+from raftsched.client.flows.operations import refuse_in_step
 from raftsched.client.flows.run import Run, check_name, checking
 from raftsched.client.flows.steps import Steps
 from raftsched.client.messages.batches import Batcher
+from raftsched.client.messages.convert import JobEncoder
 from raftsched.client.messages.fields import build, counted_from, set_duration
 from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.messages.results import decoder_of, with_encoding
@@ -60,6 +62,9 @@ class Family:
         # The number of waits that got an outcome, by their identity without its `repeat`.
         self._waits: Counter[Identity] = Counter()
         self._patches: dict[str, bool] = {}
+        # The number of calls of `on_cancel`, by name.
+        self._cleanups: Counter[str] = Counter()
+        self._handler = block.settings_of(index).handler
 
     async def spawn(self, calls: Calls, jobs: Iterable[Any] | AsyncIterable[Any], key: str) -> Children[Any]:
         run = self.run
@@ -153,6 +158,47 @@ class Family:
                 run.recorded(call)
         return self._patches.setdefault(name, applies)
 
+    async def on_cancel(self, calls: Calls, name: str, cleanup: object) -> None:
+        """Applies rule J21."""
+        run, request = self.run, child_pb2.SetCleanupRequest(**self.run.lease)
+        check_name(name)
+        if cleanup is not None:
+            with checking():
+                JobEncoder(self._namespace).fill(request.cleanup, self._spec_of(cleanup, "cleanup"))
+        await run.admit(calls)
+        refuse_in_step("name a cleanup")
+        with run.lock:
+            run.failures.begin_call()
+            request.name, request.repeat = name, self._cleanups[name]
+            self._cleanups[name] += 1
+        if await run.look_up(calls, call := Identity(CLEANUP, name, request.repeat)) is None:
+            try:
+                await run.ask(calls, request)
+            except RaftschedError as error:
+                # A handler that went on would take its cleanup for named.
+                run.end(error)
+            run.recorded(call)
+
+    async def continue_as_new(self, calls: Calls, job: object) -> NoReturn:
+        """Applies rule J22."""
+        run, following = self.run, job_pb2.Job()
+        with checking():
+            JobEncoder(self._namespace).fill(following, self._spec_of(job, "job"))
+            if following.handler != self._handler:
+                problem = f"is a call of {following.handler}; a flow continues with its own task, {self._handler}"
+                raise InvalidField(problem, field="job")
+        await run.admit(calls)
+        await run.order.catch_up(calls)
+        with run.operation("wait"):
+            run.check_return()
+            run.refuse_transaction("continue_as_new")
+            try:
+                await run.ask(calls, child_pb2.ContinueAsNewRequest(**run.lease, payload=following.payload))
+            except RaftschedError as error:
+                # The journal lacks the refusal, so a later run might not take the branch that catches it.
+                run.end(error)
+            run.suspend("continues as new")
+
     async def _wait(
         self, calls: Calls, limit: timedelta | float | None, fail_fast: bool, signals: tuple[str, ...]
     ) -> JournalEntry:
@@ -219,7 +265,7 @@ class Family:
         batcher = Batcher(self._namespace, max_jobs=PAGE_JOBS, max_bytes=_PAGE_BYTES)
         async for job in jobs:
             with checking():
-                full = batcher.add(self._spec_of(job))
+                full = batcher.add(self._spec_of(job, "jobs"))
             if full is not None:
                 yield full, False
         yield batcher.batch, True
@@ -240,13 +286,13 @@ class Family:
             self.run.spawn_errors[key] = error
             raise
 
-    def _spec_of(self, job: object) -> JobSpec:
+    def _spec_of(self, job: object, field: str) -> JobSpec:
         if isinstance(job, JobSpec):
             return job
         if not isinstance(job, TaskCall):
-            raise InvalidField(f"holds a {type(job).__name__}; give task.prepare(...) or a JobSpec", field="jobs")
+            raise InvalidField(f"holds a {type(job).__name__}; give task.prepare(...) or a JobSpec", field=field)
         if job.task._request_id is not None or job.task._sender is not None:
-            raise InvalidField("a child has no request_id or sender; the spawn's key prevents duplicates", field="jobs")
+            raise InvalidField("a child has no request_id or sender; the journal prevents duplicates", field=field)
         # A task's prepared call has its application's default namespace. The parent may be in another, and its children
         # must be there too.
         return job.spec if job.spec.namespace == self._namespace else replace(job.spec, namespace=self._namespace)

@@ -7,6 +7,7 @@ class JournalEntryType(StrEnum):
 
     * CANCEL: The handler has cancelled the children of a spawn.
     * PATCH: The handler has taken the new branch of a change to its code.
+    * CLEANUP: The handler has named a cleanup, or has withdrawn one.
     """
 
     __module__ = "raftsched.client.types.journals"
@@ -17,6 +18,7 @@ class JournalEntryType(StrEnum):
     WAIT = "WAIT"
     CANCEL = "CANCEL"
     PATCH = "PATCH"
+    CLEANUP = "CLEANUP"
 
 
 class JournalOutcome(StrEnum):

@@ -12,11 +12,12 @@ SPAWN = child_pb2.JOURNAL_ENTRY_TYPE_SPAWN
 WAIT = child_pb2.JOURNAL_ENTRY_TYPE_WAIT
 CANCEL = child_pb2.JOURNAL_ENTRY_TYPE_CANCEL
 PATCH = child_pb2.JOURNAL_ENTRY_TYPE_PATCH
+CLEANUP = child_pb2.JOURNAL_ENTRY_TYPE_CLEANUP
 
 # The signal that a sleep waits for (J13). The pauses of a step add "/" and its name.
 SLEEP_SIGNAL = "raftsched.sleep"
 
-_NOUNS = {STEP: "step", SPAWN: "spawn", CANCEL: "cancel of the spawn", PATCH: "patch"}
+_NOUNS = {STEP: "step", SPAWN: "spawn", CANCEL: "cancel of the spawn", PATCH: "patch", CLEANUP: "cleanup"}
 
 
 class Identity(NamedTuple):

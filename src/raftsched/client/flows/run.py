@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from google.protobuf.message import Message
 
-from raftsched.client.attempt.dedup import BlockingCalls, Calls
+from raftsched.client.attempt.dedup import BlockingCalls, Calls, ClientCall
 from raftsched.client.attempt.notes import Notes
 from raftsched.client.errors import (
     DisksNearlyFull,
@@ -28,7 +28,7 @@ from raftsched.client.flows import transactions
 from raftsched.client.flows.awaiters import gathers_of
 from raftsched.client.flows.branches import current_task
 from raftsched.client.flows.failures import Failures
-from raftsched.client.flows.journal import CANCEL, SPAWN, STEP, WAIT, Identity, Journal, is_settled
+from raftsched.client.flows.journal import CANCEL, CLEANUP, SPAWN, STEP, WAIT, Identity, Journal, is_settled
 from raftsched.client.flows.operations import Operation, Operations, in_operation, in_step, step_key
 from raftsched.client.flows.ordering import Order
 from raftsched.client.flows.siblings import Siblings
@@ -79,6 +79,8 @@ class Run:
         # Whether the handler has ended. Tasks or threads that it has started may still be running.
         self.is_closed = False
         self._has_concluded = False
+        # The number of requests that the run has sent.
+        self.requests = 0
         # Guards the fields below.
         self.lock = threading.Lock()
         self.journal = Journal()
@@ -229,13 +231,17 @@ class Run:
             self._leave_to_newer_code(patch)
         if call.type == WAIT and self.loose_send:
             self._end_for_loose_send()
-        if call.type in (STEP, SPAWN, WAIT) and (block := transactions.installed.open_block()):
+        if call.type in (STEP, SPAWN, WAIT, CLEANUP):
+            self.refuse_transaction(call)
+        return None
+
+    def refuse_transaction(self, call: object) -> None:
+        if block := transactions.installed.open_block():
             text = (
                 f"A rollback cannot undo {call}, which is inside {block}. Call it outside of the transaction, or open"
                 " the transaction inside a step's function."
             )
             self.end(PermanentError(text))
-        return None
 
     def is_left_behind(self, entry: JournalEntry) -> bool:
         """Whether the entry is a failure from inside another call, which this run does not make again (J1)."""
@@ -245,7 +251,7 @@ class Run:
         """Notes that the cluster has an entry for the call."""
         with self.lock:
             self.journal.reach(call)
-        if call.type in (SPAWN, WAIT, CANCEL) and self.journal.find(call) is None:
+        if call.type in (SPAWN, WAIT, CANCEL, CLEANUP) and self.journal.find(call) is None:
             self.progressed()
 
     def progressed(self) -> None:
@@ -255,8 +261,9 @@ class Run:
 
     async def ask(self, calls: Calls, request: Message) -> Any:
         """Sends a request. A refusal fails the execution permanently, and any other error ends the run (J4)."""
+        self.requests += 1
         try:
-            return await calls.ask(partial(_send, request))
+            return await calls.ask(sending(request))
         except DisksNearlyFull as error:
             # The parent is accepted work, so it must not use up its attempts until an operator has freed space.
             self.snooze(_FULL_DISKS_SNOOZE_S, str(error))
@@ -288,7 +295,7 @@ class Run:
                     self._check_snooze(reopened_steps)
             else:
                 try:
-                    self._check_return()
+                    self.check_return()
                 except (JournalMismatch, Suspended):
                     return self.ending
         return error if self.ending is None else self.ending
@@ -329,7 +336,8 @@ class Run:
             )
             self.ending = PermanentError(text)
 
-    def _check_return(self) -> None:
+    def check_return(self) -> None:
+        """Ends a run that returns, or continues as new, before it has repeated the journal (J6)."""
         if not self.ends_early and (missed := self.journal.missed_at_return()) is not None:
             self._leave_journal(missed, None)
 
@@ -355,7 +363,7 @@ class Run:
     async def _amend(self, calls: Calls, **fields: Any) -> None:
         """A failure is only logged, because it must not replace the handler's own outcome."""
         try:
-            await calls.ask(partial(_send, child_pb2.AmendJournalRequest(**self.lease, **fields)))
+            await calls.ask(sending(child_pb2.AmendJournalRequest(**self.lease, **fields)))
         except RaftschedError as error:
             logger.warning("the journal could not be amended with %s: %s", fields, error)
 
@@ -379,6 +387,10 @@ def checking() -> Iterator[None]:
     except InvalidField as error:
         error.permanent = True
         raise
+
+
+def sending(request: Message) -> ClientCall[Any]:
+    return partial(_send, request)
 
 
 async def _send(request: Message, client: "Client") -> Any:

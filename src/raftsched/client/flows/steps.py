@@ -1,4 +1,4 @@
-"""Runs a handler's remembered steps (rules J3 to J6, J14, J16, J19, J20).
+"""Runs a handler's remembered steps (rules J3 to J6, J14, J16, J19, J20, J23).
 
 Each try of a step claims a dedup key, and completes it with its outcome. A sleep lies between two tries. A step that
 must not suspend the run *pauses in place* instead, and keeps its slot unless the whole run is idle.
@@ -17,7 +17,7 @@ from typing import Any, NoReturn
 from google.protobuf.message import Message
 
 from raftsched.client.attempt import current
-from raftsched.client.attempt.dedup import BlockingCalls, Calls, KeyBusy
+from raftsched.client.attempt.dedup import BlockingCalls, Calls, HandlerCalls, KeyBusy
 from raftsched.client.attempt.draining import Draining
 from raftsched.client.flows import sleeps, timeouts, transactions
 from raftsched.client.flows.idle_runs import IdleWatch
@@ -34,6 +34,7 @@ from raftsched.client.flows.step_errors import (
     was_spared,
 )
 from raftsched.client.flows.step_retries import StepPolicy
+from raftsched.client.flows.unclaimed import UnclaimedSteps
 from raftsched.client.flows.values import StepCodec
 from raftsched.client.messages.failure_reports import PlainFailure, Report, report_of
 from raftsched.client.messages.fields import build
@@ -74,6 +75,9 @@ class Steps:
         self.idempotency_key = idempotency_key
         self.stopped = stopped
         self.idle_watch = IdleWatch(run)
+        self.unclaimed = UnclaimedSteps(run, idempotency_key)
+        # In a handler's process, nothing would claim a step that takes long.
+        self.may_skip_claims = block.batch.has_detailed_journals and isinstance(run.calls, HandlerCalls)
         # By name, the number of this run's calls whose errors are in the journal.
         self.repeats: Counter[str] = Counter()
         # For a test cluster: the first error that the job's policy has kept from the handler.
@@ -150,6 +154,8 @@ class _Step:
         self._is_in_timeout = False
         # The place of the step's outcome among those of concurrent steps (J18).
         self._turn: Turn | None = None
+        # Whether the current try has begun without a claim (J23).
+        self._is_unclaimed = False
 
     async def result(self, function: Callable[[], Any], codec: StepCodec) -> bytes:
         """Returns the step's encoded result, or raises its error."""
@@ -158,6 +164,9 @@ class _Step:
         finally:
             if self._turn is not None:
                 self._run.order.end(self._turn)
+            if self._is_unclaimed and self._steps.stopped() is None:
+                # A step that has snoozed has no completion.
+                await self._steps.unclaimed.claim_now(self._calls)
 
     async def _outcome(self, function: Callable[[], Any], codec: StepCodec) -> bytes:
         while True:
@@ -243,7 +252,12 @@ class _Step:
         fields = self._fields(uses_own_key=self._steps.block.batch.has_detailed_journals)
         with checking():
             request = build(dedup_pb2.ClaimRequest, **fields, **run.lease, keep_while_unfinished=True)
-        claim: dedup_pb2.ClaimResponse = await self._ask(request)
+        self._is_unclaimed = await self._may_skip_claim()
+        claim: dedup_pb2.ClaimResponse = (
+            self._steps.unclaimed.begin(request, self._identity.name)
+            if self._is_unclaimed
+            else await self._ask(request)
+        )
         if not claim.claimed and not claim.completed:
             run.end(KeyBusy(request.key))
         run.recorded(self._identity)
@@ -251,6 +265,19 @@ class _Step:
             # The cluster has adopted a step that an earlier release stored without a journal.
             run.progressed()
         return claim
+
+    async def _may_skip_claim(self) -> bool:
+        if self._identity.repeat or not self._steps.unclaimed.is_valid or self._run.journal.find(self._identity):
+            return False
+        if not isinstance(self._calls, BlockingCalls):
+            try:
+                # The other steps of a `gather` begin meanwhile, as they would during a claim.
+                await asyncio.sleep(0)
+            except asyncio.CancelledError as cancellation:
+                if self._steps.stopped() is not None:
+                    raise
+                self._delay(cancellation)
+        return self._steps.unclaimed.is_valid and not self._operation.is_concurrent
 
     async def _hand_over(self) -> NoReturn:
         reason = f"the worker is stopping, and leaves {self._identity} to another worker"
@@ -445,12 +472,13 @@ class _Step:
             lost = stored_error(error)
             await self._complete(writes, self._completion(b"null", error=lost, result_lost=True))
             self._end_without_result(lost)
-        await self._complete(writes, self._last_completion(stored))
+        claims_next = self._steps.may_skip_claims and not self._operation.is_concurrent
+        await self._complete(writes, self._last_completion(stored, claims_next=claims_next))
         return stored
 
     async def _complete(self, writes: transactions.Writes, request: dedup_pb2.CompleteRequest) -> None:
         async def send() -> None:
-            await self._ask(request)
+            self._steps.unclaimed.on_completed(await self._ask(request))
             if not request.step.result_lost:
                 self._run.progressed()
 
@@ -503,7 +531,10 @@ class _Step:
         return self._completion(result, end_order=self._turn.number if is_numbered else 0, **outcome)
 
     def _completion(self, result: bytes, **outcome: Any) -> dedup_pb2.CompleteRequest:
-        return dedup_pb2.CompleteRequest(**self._fields(**outcome), token=self._run.lease["token"], result=result)
+        if self._is_unclaimed:
+            self._steps.unclaimed.end()
+        fields = self._fields(is_unclaimed=self._is_unclaimed, **outcome)
+        return dedup_pb2.CompleteRequest(**fields, token=self._run.lease["token"], result=result)
 
     def _fields(self, **outcome: Any) -> dict[str, Any]:
         """Returns the fields that a claim and a completion share."""

@@ -19,7 +19,7 @@ class JournalEntry:
     # From 0, in the order in which the calls first reached the cluster.
     position: int
     type: JournalEntryType
-    # The name of a step, a sleep or a patch, or the key of the spawn that was made or cancelled.
+    # The name of a step, a sleep, a patch or a cleanup, or the key of the spawn that was made or cancelled.
     name: str
     # The number of earlier entries for the same step, or for the same wait.
     repeat: int
@@ -50,6 +50,8 @@ class JournalEntry:
     deadline: datetime | None
     # For a FAILED wait, the spawns with failed children that no earlier wait has reported.
     failed_spawns: tuple[int, ...]
+    # The handler of the cleanup that was named; empty if it was withdrawn.
+    handler: str = ""
 
 
 @frozen(kw_only=True)

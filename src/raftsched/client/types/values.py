@@ -203,6 +203,8 @@ class JournalSummary:
     entries: int
     # The latest mistake that would have failed a strict handler, such as a run that has left its journal.
     warning: str
+    # How often the flow has continued as new. The entries are those of its latest round.
+    round: int = 0
 
 
 @frozen(kw_only=True)

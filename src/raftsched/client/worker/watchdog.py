@@ -1,7 +1,7 @@
 """The watchdog for running handlers, which `RunnerPool` starts whenever it has work.
 
 A timer on the event loop checks every running handler. It sends the handler's progress reports and checkpoints, has the
-cluster record long attempts as started (RUNNING), enforces run timeouts and grace times, and detects *stuck* handlers,
+cluster record long attempts and steps as started, enforces run timeouts and grace times, and detects *stuck* handlers,
 which keep running after they were stopped.
 """
 
@@ -116,6 +116,8 @@ class HandlerWatchdog:
                 runner.block.send_note(runner.index, notes.take_interim(now_s))
                 if notes.output is not None:
                     writers.append(Writer(runner.block, runner.index, notes, runner.observed_s))
+            if context.family is not None:
+                context.family.steps.unclaimed.claim_if_long()
             long = now_s - runner.observed_s >= self._listener.started_after_s
             grace_ms = runner.block.grace_ms(runner.index) if runner.block.has_at_most_once else 0
             # The cluster would take a Started report for the claim.

@@ -112,6 +112,7 @@ function entryRow(run, entry, depth, retried) {
   const notes = [
     type === "STEP" && (retried || entry.repeat > 0) && `Try ${entry.repeat + 1}`,
     children && !entry.signals.length && type !== "CANCEL" && (children.total ? countsText(children) : "No children"),
+    type === "CLEANUP" && (entry.handler ? `A cancel starts ${visible(entry.handler)}` : "Withdrawn"),
     entry.fail_fast && "Ends at the first failure",
     entry.signal && entry.signals.length > 1 && `Got ${visible(quoted(entry.signal))}`,
     tone === "busy" && entry.deadline && [sleeps ? "Ends on " : "Times out on ", at(entry.deadline)],

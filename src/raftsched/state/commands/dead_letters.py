@@ -4,8 +4,6 @@ A replay starts a new execution and records its id in the dead letter's row. A d
 the execution stays in the state DEAD_LETTER, but leaves the index of dead letters that await an operator.
 """
 
-from collections.abc import Iterable
-
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import ExecutionNotFound, IllegalTransition, InvalidField, NotDeadLetter
@@ -53,7 +51,7 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
             context, execution := keys.unpack_id(execution_key), found[execution_key], command
         ):
             raise IllegalTransition(problem, field=f"execution_ids[{position}]", execution=str(execution))
-    _check_copies(found.values())
+    _check_copies(context, found)
     outdated = _outdated_replays(context, asked, found)
     if command.from_entry and not any(found[asked[0]][rows.EXECUTION_REPLAYED_AS]):
         replaying.forget_from(context, keys.unpack_id(asked[0]), found[asked[0]], command.from_entry)
@@ -169,9 +167,10 @@ def _check(
         raise IllegalTransition(problem, field=field, job=str(job), execution=execution)
 
 
-def _check_copies(execution_rows: Iterable[bytes]) -> None:
+def _check_copies(context: ApplyContext, found: dict[bytes, bytes]) -> None:
     """A replay is atomic, so it cannot stop when its budget is spent."""
-    copied = (row for row in execution_rows if keeps_payload(row) and not any(row[rows.EXECUTION_REPLAYED_AS]))
+    unresolved = ((keys.unpack_id(key), row) for key, row in found.items() if not any(row[rows.EXECUTION_REPLAYED_AS]))
+    copied = (row for execution, row in unresolved if keeps_payload(context.writer, execution, row))
     sizes = (rows.number_at(row, rows.EXECUTION_PAYLOAD_BYTES) for row in copied)
     if sum(size for size in sizes if size > SMALL_PAYLOAD_MAX_BYTES) > _COPIED_MAX_BYTES:
         raise InvalidField(
@@ -235,7 +234,7 @@ def _start_replay(
     """Starts the replay of one dead letter, and returns the new execution's id. Updates the job's row in `job_rows`."""
     writer, tables = context.writer, context.tables
     packed_job = execution_row[rows.EXECUTION_JOB]
-    has_own = keeps_payload(execution_row)
+    has_own = keeps_payload(writer, keys.unpack_id(execution_key), execution_row)
     present = current_handler.profile_for(context, job_rows[packed_job], execution_row, takes_payload=not has_own)
     present = late_replays.pass_to_successor(context, job_rows[packed_job], execution_row, present)
     cause = execution_pb2.EXECUTION_CAUSE_REPLAY

@@ -28,13 +28,13 @@ from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateFo
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.commands.acknowledge import apply_started
 from raftsched.state.context import ApplyContext
-from raftsched.state.results import Done, KeyClaimed, KeysChanged, Rejected
+from raftsched.state.results import Done, KeyClaimed, KeysChanged, NextStepClaimed, Rejected
 from raftsched.state.rules import timed_keys
 from raftsched.state.rules.children import steps
 from raftsched.state.rules.dependencies.result_readers import has_open_replay
 from raftsched.state.rules.requests import request_ids
 from raftsched.store import arrays, keys, rows
-from raftsched.store.executions import dedup_rows
+from raftsched.store.executions import dedup_rows, journals
 from raftsched.store.executions.dedup_rows import DedupRow
 from raftsched.store.executions.replays import is_finished
 
@@ -101,7 +101,10 @@ class _Changes:
         expiry_ms = context.now_ms + keep_ms
         occurrence = _occurrence(context, execution) if command.keep_while_unfinished else b""
         is_start = command.records_start
-        self.changed[row_key] = DedupRow(expiry_ms, keep_ms, execution, token, is_start, b"", occurrence, is_start)
+        row = DedupRow(expiry_ms, keep_ms, execution, token, is_start, b"", occurrence, is_start)
+        if occurrence and "-" in command.key and steps.is_own_key(context, command, occurrence):
+            row = row._replace(is_of_step=True)
+        self.changed[row_key] = row
         return _granted(token, expiry_ms)
 
     def _add_finder(self, row_key: bytes, found: DedupRow, execution: int) -> None:
@@ -116,7 +119,7 @@ class _Changes:
         self.changed[place] = DedupRow(expiry_ms, 0, execution, found.token, True, row_key, occurrence, is_finder=True)
         self.changed[row_key] = found._replace(finders=found.finders + 1)
 
-    def complete(self, command: command_pb2.CompleteKey, row_key: bytes) -> Done:
+    def complete(self, command: command_pb2.CompleteKey, row_key: bytes) -> Done | NextStepClaimed:
         result = command.result
         # A key that is no step of a journal is refused below if it comes with a `step`.
         is_step = command.HasField("step") and not command.HasField("put")
@@ -124,8 +127,8 @@ class _Changes:
             raise InvalidField(f"is larger than {max_bytes} bytes", field="result")
         if command.HasField("put"):
             return self._put(command, row_key)
-        if steps.SEPARATOR in command.key and steps.complete(self._context, command):
-            return _DONE
+        if steps.SEPARATOR in command.key and (completed := steps.complete(self._context, command)):
+            return completed
         found = self.changed.get(row_key) or self.stored.get(row_key)
         if found is None or found.token != command.token or not _is_in_force(self._context, found):
             raise KeyNotOwned(key=command.key)
@@ -133,7 +136,14 @@ class _Changes:
         if not found.completed:
             expiry_ms = self._context.now_ms + found.keep_ms
             self.changed[row_key] = DedupRow(
-                expiry_ms, found.keep_ms, found.execution, found.token, True, result, found.occurrence
+                expiry_ms,
+                found.keep_ms,
+                found.execution,
+                found.token,
+                True,
+                result,
+                found.occurrence,
+                is_of_step=found.is_of_step,
             )
         return _DONE
 
@@ -248,7 +258,7 @@ def apply_change_keys(
         )
     completions, claims = command.completions[:], command.claims[:]
     changes = _Changes(context, completions, claims, tokens)
-    results: list[Done | KeyClaimed | Rejected] = []
+    results: list[Done | NextStepClaimed | KeyClaimed | Rejected] = []
     for completion, row_key in zip(completions, changes.row_keys, strict=False):
         try:
             results.append(changes.complete(completion, row_key))
@@ -275,16 +285,16 @@ def apply_claim_key(context: ApplyContext, command: command_pb2.ClaimKey) -> Key
     return claimed
 
 
-def apply_complete_key(context: ApplyContext, command: command_pb2.CompleteKey) -> Done:
+def apply_complete_key(context: ApplyContext, command: command_pb2.CompleteKey) -> Done | NextStepClaimed:
     """Completes a key and stores its result. Raises InvalidField, KeyNotOwned or IdempotencyConflict.
 
     This succeeds even after the lease has ended, provided that no other attempt has claimed the key since: the work was
     then still done only once.
     """
     changes = _Changes(context, [command], ())
-    changes.complete(command, *changes.row_keys)
+    completed = changes.complete(command, *changes.row_keys)
     changes.write_singly()
-    return _DONE
+    return completed
 
 
 def forget_expired(context: ApplyContext, limit: int) -> int:
@@ -352,6 +362,10 @@ def _is_in_use(context: ApplyContext, claim: DedupRow) -> bool:
     if claim.finders:
         return True
     if not claim.occurrence:
+        return False
+    journal = journals.of_execution(context.writer, claim.execution) if claim.is_of_step else None
+    if journal and claim.token <= journal.round_token:
+        # The step belongs to a round that is over.
         return False
     execution_row = context.executions.get(keys.pack_id(claim.execution))
     if execution_row is not None and not is_finished(execution_row):

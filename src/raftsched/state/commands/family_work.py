@@ -16,14 +16,14 @@ from raftsched.state.commands.dead_letters import apply_replay_dead_letters
 from raftsched.state.commands.delete import delete_children
 from raftsched.state.commands.fire import fire_created
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.children import cancelling, orphans, replaying, spawning, waiting
+from raftsched.state.rules.children import cancelling, cleanups, orphans, replaying, spawning, waiting
 from raftsched.state.rules.creation.checks import check_profiles
 from raftsched.state.rules.job_keys import holders
 from raftsched.state.rules.occurrences import deferral
 from raftsched.state.rules.retention import kept_children
 from raftsched.state.rules.row_budget import MAX_ROWS, Budget
 from raftsched.store import keys, rows
-from raftsched.store.executions import families, family_walks, journals, trees
+from raftsched.store.executions import families, family_walks, journals, trees, winding_down
 from raftsched.store.executions.family_walks import Action, Position, Walk
 from raftsched.store.executions.replays import is_finished
 from raftsched.store.jobs import job_table
@@ -82,6 +82,7 @@ def _create_page(context: ApplyContext, upload: int, value: bytes) -> None:
 
 def _recheck(context: ApplyContext, family: int, value: bytes) -> None:
     waiting.recheck(context, family, value)
+    cleanups.recheck(context, family)
     holders.recheck(context, family)
     orphans.recheck(context, family)
 
@@ -107,7 +108,7 @@ def _visit_children(
     while number <= last:
         spawn = families.get_spawn(writer, walk.subject, number)
         writer.written_rows += 1
-        if at == spawn.total or (walk.action not in (Action.CANCEL, Action.DELETE) and not spawn.failed):
+        if at == spawn.total or _passes_over(walk, spawn):
             number, at = number + 1, 0
         elif budget.is_spent or at == spawn.created:
             return number, at
@@ -118,6 +119,13 @@ def _visit_children(
             writer.written_rows += len(jobs)
             at += len(jobs)
     return None
+
+
+def _passes_over(walk: Walk, spawn: families.Spawn) -> bool:
+    """No walk stops a cleanup, not even that of a delete."""
+    if walk.action not in (Action.CANCEL, Action.DELETE):
+        return not spawn.failed
+    return spawn.is_cleanup and (walk.action == Action.CANCEL or spawn.unfinished > 0)
 
 
 def _cancel(context: ApplyContext, walk: Walk, position: Position, budget: Budget) -> Position | None:
@@ -193,10 +201,13 @@ def _remove(context: ApplyContext, walk: Walk, position: Position, budget: Budge
     # CANCEL walk lasts until they are.
     if family.replaying or any(family_walks.exists(writer, one, family.id) for one in (Action.CANCEL, Action.DELETE)):
         return position
+    if winding_down.defers_removal(writer, family):
+        return None
     if journal := journals.of_execution(writer, family.execution):
         if (following := _visit_children(context, walk, position, budget, _flag_superseded)) is not None:
             return following
         kept_children.remove_journal(context, journal)
+    cleanups.discard(context, family.id)
     holders.end_family(context, family.id)
     orphans.unlist(context, family.id)
     writer.delete(table, families.key_of(families.BY_JOB, family.job, family.id))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import (
     alerts,
@@ -55,6 +56,7 @@ from raftsched.state.commands.sessions import (
     apply_set_session_queues,
     apply_set_slots,
 )
+from raftsched.state.commands.set_cleanup import apply_set_cleanup
 from raftsched.state.commands.set_level import apply_set_level
 from raftsched.state.commands.trigger import apply_trigger_job
 from raftsched.state.commands.update import apply_reschedule_job, apply_update_job
@@ -64,7 +66,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Result
 from raftsched.state.rules import expiry
-from raftsched.state.rules.children import cancelling, counting, journal, signals, spawning, unjournaled_waits
+from raftsched.state.rules.children import cancelling, counting, journal, rounds, signals, spawning, unjournaled_waits
 from raftsched.state.rules.dependencies import work_queue
 from raftsched.state.rules.executions import standings
 from raftsched.state.rules.job_keys import holders, outdating, places
@@ -162,7 +164,11 @@ APPLY: dict[str, Apply] = {
     "declare_tasks": apply_declare_tasks,
     "report_schedules": apply_report_schedules,
     "amend_journal": journal.apply_amend_journal,
+    "set_cleanup": apply_set_cleanup,
+    "continue_as_new": rounds.apply_continue_as_new,
 }
+# The commands that the previous release does not know, each with the level from which it is applied.
+FIRST_LEVELS = {"set_cleanup": levels.CLEANUPS, "continue_as_new": levels.ROUNDS}
 # The callbacks that are notified when executions finish, in this order.
 COMPLETION_LISTENERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], None], ...] = (
     counting.on_executions_ended,

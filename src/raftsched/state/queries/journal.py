@@ -36,9 +36,9 @@ class JournalPage(NamedTuple):
 
 def summary_of(view: View, execution: int) -> JournalSummary | None:
     journal = journals.of_execution(view, execution)
-    if journal is None or not (journal.length or journal.warning):
+    if journal is None or not (journal.length or journal.warning or journal.round):
         return None
-    return JournalSummary(entries=journal.length, warning=journal.warning)
+    return JournalSummary(entries=journal.length, warning=journal.warning, round=journal.round)
 
 
 def list_entries(view: View, execution: int, *, start: int = 0, limit: int, with_counts: bool = True) -> JournalPage:

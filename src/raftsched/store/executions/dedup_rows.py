@@ -40,6 +40,8 @@ _ROW = struct.Struct(">QQQQB")
 _VERSION = struct.Struct(">QH")
 _COMPLETED, _HAS_OCCURRENCE, _IS_START, _HAS_VERSION, _IS_FINAL, _IS_APART = 1, 2, 4, 8, 16, 32
 _HAS_FINDERS, _IS_FINDER = 64, 128
+# Only a row with a version can be final, so a row without one has this flag in the same bit.
+_IS_OF_STEP = _IS_FINAL
 _MAX_HEAD_BYTES = _ROW.size + 3 * keys.ID_BYTES + _VERSION.size + recent_writers.MAX_BYTES
 _DIGEST_BYTES = 20
 _PLACE = struct.Struct(f"12s{_DIGEST_BYTES}s")
@@ -74,6 +76,8 @@ class DedupRow(NamedTuple):
 
     A row with `is_finder` has the finder's `execution` and `occurrence`, the key's `token`, and the key's place as its
     `result`.
+
+    `is_of_step` says that the key is a step's own idempotency key, which no later round of its flow has.
     """
 
     expiry_ms: int
@@ -90,6 +94,7 @@ class DedupRow(NamedTuple):
     is_apart: bool = False
     finders: int = 0
     is_finder: bool = False
+    is_of_step: bool = False
 
     @classmethod
     def unpack(cls, value: bytes) -> "DedupRow":
@@ -103,8 +108,9 @@ class DedupRow(NamedTuple):
             start += _VERSION.size + writers_bytes
             writers = value[start - writers_bytes : start]
         claim = bool(flags & _COMPLETED), value[start:], value[_ROW.size : end], bool(flags & _IS_START)
-        of_put = version, writers, bool(flags & _IS_FINAL), bool(flags & _IS_APART)
-        return cls._make((*numbers, *claim, *of_put, finders, bool(flags & _IS_FINDER)))
+        is_of_step = flags & (_HAS_VERSION | _IS_OF_STEP) == _IS_OF_STEP
+        of_put = version, writers, bool(flags & _IS_FINAL) and not is_of_step, bool(flags & _IS_APART)
+        return cls._make((*numbers, *claim, *of_put, finders, bool(flags & _IS_FINDER), is_of_step))
 
     @property
     def value_version(self) -> int:
@@ -121,6 +127,8 @@ class DedupRow(NamedTuple):
         if self.version:
             flags |= _HAS_VERSION | (_IS_FINAL if self.is_final else 0) | (_IS_APART if self.is_apart else 0)
             of_put = _VERSION.pack(self.version, len(self.writers)) + self.writers
+        elif self.is_of_step:
+            flags |= _IS_OF_STEP
         head = _ROW.pack(self.expiry_ms, self.keep_ms, self.execution, self.token, flags)
         return head + self.occurrence + finders + of_put + self.result
 

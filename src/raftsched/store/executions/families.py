@@ -1,6 +1,7 @@
 """The table `families`: parents, their children, waits and signals. See state/rules/children/.
 
-A family's id is that of its first execution, and stays the same over replays. The first byte of a key is its kind:
+A family's id is that of its first execution, or of its round, and stays the same over replays. The first byte of a key
+is its kind:
 
     OWN, family u64 -> Family
     OWN, family u64, SPAWN, spawn u32 -> Spawn
@@ -9,6 +10,8 @@ A family's id is that of its first execution, and stays the same over replays. T
     OWN, family u64, RANGE, spawn u32, position of the last child u32 -> ChildRange
     OWN, family u64, TIMED_OUT, Wait.identity -> empty; written only under leases without a journal
     OWN, family u64, LATE_FAILURE, child job u64 -> Spawn.showings u64 when the child last became a dead letter
+    OWN, family u64, CLEANUPS -> Upload: its pages are the cleanups that have not started, keyed by their hashed names
+    OWN, family u64, NEXT_ROUND -> token u64, the round's id u64, its payload
     BY_EXECUTION, execution u64 -> family u64
     BY_JOB, parent job u64, family u64 -> empty
     BY_CHILD, last job of the range u64 -> ChildRange
@@ -22,7 +25,8 @@ Three more kinds are queues of deferred work:
     TO_CREATE, log index u64, Upload.id u64 -> family u64, spawn u64: these pages have yet to become jobs
     TO_DISCARD, Upload.id u64 -> empty: these pages have yet to be deleted
 
-family_walks.py describes WALK, and its queue TO_WALK. journals.py, signal_rows.py and orphan_rows.py describe the rest.
+family_walks.py describes WALK, and its queue TO_WALK. journals.py, signal_rows.py, orphan_rows.py and winding_down.py
+describe the rest.
 """
 
 import json
@@ -41,8 +45,8 @@ from raftsched.store.writer import Writer
 
 OWN, BY_EXECUTION, BY_JOB, BY_CHILD, WAIT, SIGNAL, PAGE = b"F", b"E", b"J", b"C", b"W", b"S", b"P"
 SPAWN, SPAWN_KEY, UPLOAD, RANGE, TIMED_OUT, LATE_FAILURE = b"s", b"k", b"u", b"r", b"t", b"l"
-RECEIVED, ROOT = b"g", b"o"
-WALK, TRIGGERED, ORPHANS = b"K", b"T", b"O"
+RECEIVED, ROOT, CLEANUPS, NEXT_ROUND, WINDING_CHILD, REMOVAL = b"g", b"o", b"c", b"n", b"w", b"m"
+WALK, TRIGGERED, ORPHANS, WINDING_DOWN = b"K", b"T", b"O", b"X"
 JOURNAL_OF, JOURNAL, BY_LEASE, SUPERSEDED = b"H", b"N", b"L", b"D"
 # The queues sort last, so one seek shows whether there is any work.
 TO_FORGET, TO_WALK, TO_RECHECK, TO_CREATE, TO_DISCARD = b"v", b"w", b"x", b"y", b"z"
@@ -50,7 +54,9 @@ TO_FORGET, TO_WALK, TO_RECHECK, TO_CREATE, TO_DISCARD = b"v", b"w", b"x", b"y", 
 NEVER_MS = 253_370_764_800_000
 
 _FAMILY = struct.Struct(">QQQBII???")
-_SPAWN = struct.Struct(">QIIIIIIQ?")
+_SPAWN = struct.Struct(">QIIIIIIQB")
+# The flags in the last byte of _SPAWN.
+_CANCELLED, _IS_CLEANUP = 1, 2
 _UPLOAD = struct.Struct(">QQII")
 _RANGE = struct.Struct(">QIIQI")
 _WAIT = struct.Struct(">QQQII?I?H")
@@ -90,6 +96,8 @@ class Spawn(NamedTuple):
     # The parent has cancelled these children, so their failures do not count against it.
     cancelled: bool = False
     key: str = ""
+    # These are the cleanups of the cancelled parent, which that cancel does not cover. No spawn follows.
+    is_cleanup: bool = False
 
     @property
     def unfinished(self) -> int:
@@ -263,12 +271,20 @@ def spawn_of_key(reader: Reads, family: int, key: str) -> Spawn | None:
 
 
 def _spawn(value: bytes) -> Spawn:
-    return Spawn._make((*_SPAWN.unpack_from(value), value[_SPAWN.size :].decode()))
+    *counts, flags = _SPAWN.unpack_from(value)
+    return Spawn._make((*counts, bool(flags & _CANCELLED), value[_SPAWN.size :].decode(), bool(flags & _IS_CLEANUP)))
 
 
 def put_spawn(writer: Writer, spawn: Spawn) -> None:
-    value = _SPAWN.pack(*spawn[:-1]) + spawn.key.encode()
+    flags = spawn.cancelled * _CANCELLED | spawn.is_cleanup * _IS_CLEANUP
+    value = _SPAWN.pack(*spawn[:-3], flags) + spawn.key.encode()
     writer.put(writer.tables.families, own_key(spawn.family, SPAWN, spawn.number), value)
+
+
+def cleanup_spawn(reader: Reads, family: Family) -> Spawn | None:
+    """Returns the cleanups of a cancelled parent, if it has any."""
+    last = get_spawn(reader, family.id, family.spawns) if family.cancelled and family.spawns else None
+    return last if last and last.is_cleanup else None
 
 
 def add_counts(writer: Writer, children: ChildRange, *, succeeded: int = 0, failed: int = 0) -> None:

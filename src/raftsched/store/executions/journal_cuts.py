@@ -66,7 +66,7 @@ def find(reader: Reads, level: int, journal: StoredJournal | None, execution_row
 def identity_of(entry: JournalEntry) -> bytes:
     """Returns the identity under which the journal's index has this entry."""
     if entry.type != JOURNAL_ENTRY_TYPE_WAIT:
-        return journals.identity_of(entry.type, entry.name)
+        return journals.identity_of(entry.type, entry.name, entry.repeat)
     signal, *others = entry.signals or [""]
     wait = Wait(0, 0, through_spawn=entry.through_spawn, fail_fast=entry.fail_fast, repeat=entry.repeat)
     return wait._replace(signal=signal, other_signals=tuple(others)).identity

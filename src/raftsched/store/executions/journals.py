@@ -22,7 +22,13 @@ from raftsched.store.environment import Reads
 from raftsched.store.executions.families import JOURNAL, JOURNAL_OF, key_of, scan
 from raftsched.store.jobs import movable_payloads, payloads
 from raftsched.store.writer import Writer
-from raftsched.v1.child_pb2 import JOURNAL_ENTRY_TYPE_SPAWN, JOURNAL_OUTCOME_DONE, JOURNAL_OUTCOME_PENDING, JournalEntry
+from raftsched.v1.child_pb2 import (
+    JOURNAL_ENTRY_TYPE_CLEANUP,
+    JOURNAL_ENTRY_TYPE_SPAWN,
+    JOURNAL_OUTCOME_DONE,
+    JOURNAL_OUTCOME_PENDING,
+    JournalEntry,
+)
 
 ENTRY, FORGOTTEN, INDEX, UNHANDLED = b"e", b"f", b"i", b"u"
 # A key in `meta`, for the fields of Start.
@@ -93,9 +99,19 @@ def is_unhandled(entry: JournalEntry) -> bool:
     return entry.outcome not in (JOURNAL_OUTCOME_PENDING, JOURNAL_OUTCOME_DONE) and not entry.handled
 
 
-def identity_of(entry_type: int, name: str) -> bytes:
-    """Returns the identity of any entry but a wait, which has `Wait.identity`."""
-    return bytes((entry_type,)) + keys.digest_key((name.encode(),))
+def identity_of(entry_type: int, name: str, repeat: int = 0) -> bytes:
+    """Returns the identity of any entry but a wait, which has `Wait.identity`. The tries of a step share theirs."""
+    identity = bytes((entry_type,)) + keys.digest_key((name.encode(),))
+    return identity + keys.pack_small_id(repeat) if entry_type == JOURNAL_ENTRY_TYPE_CLEANUP else identity
+
+
+def value_bytes(entry: JournalEntry) -> int:
+    """Returns what the entry counts for in `StoredJournal.value_bytes`."""
+    return len(entry.value) + (entry.error.ByteSize() if entry.HasField("error") else 0)
+
+
+def has_forgotten(reader: Reads, journal: int) -> bool:
+    return any(scan(reader, key_of(JOURNAL, journal) + FORGOTTEN))
 
 
 def find(reader: Reads, journal: int, identity: bytes) -> StoredJournalEntry | None:

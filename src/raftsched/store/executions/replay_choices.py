@@ -23,7 +23,7 @@ OLD_SIGNAL = (
 
 def next_digest(reader: Reads, journal: StoredJournal, execution_row: bytes) -> bytes:
     """Returns the hash of the payload that a replay would get. A trigger's payload is kept."""
-    if keeps_payload(execution_row):
+    if keeps_payload(reader, journal.execution, execution_row):
         return journal.payload_digest
     return signal_rows.job_digest(reader, rows.number_at(execution_row, rows.EXECUTION_JOB))
 
@@ -89,7 +89,7 @@ def forgotten_signals(
     digest, is_changed = next_digest(reader, journal, execution_row), has_new_payload(reader, journal, execution_row)
     return {
         name: key
-        for name, key, sent_for in _signals_of(reader, journal.execution, execution_row)
+        for name, key, sent_for in signals_of(reader, journal.execution, execution_row)
         if name in returned or (is_changed and sent_for != digest)
     }
 
@@ -99,7 +99,9 @@ def outdated_early_signals(reader: Reads, execution: int, execution_row: bytes) 
 
     Such a replay needs no choice, but must forget these signals too.
     """
-    if keeps_payload(execution_row) or not (signals := [*_signals_of(reader, execution, execution_row)]):
+    if keeps_payload(reader, execution, execution_row):
+        return []
+    if not (signals := [*signals_of(reader, execution, execution_row)]):
         return []
     journal = journals.of_execution(reader, execution)
     if (journal and journal.length) or journals.predates_journals(reader, journal.id if journal else execution):
@@ -108,7 +110,7 @@ def outdated_early_signals(reader: Reads, execution: int, execution_row: bytes) 
     return [key for _, key, sent_for in signals if sent_for and sent_for != digest]
 
 
-def _signals_of(reader: Reads, execution: int, execution_row: bytes) -> Iterator[tuple[bytes, bytes, bytes]]:
+def signals_of(reader: Reads, execution: int, execution_row: bytes) -> Iterator[tuple[bytes, bytes, bytes]]:
     """Yields the hashed name, the key and the payload's hash, if known, of each signal that was sent to the run."""
     job = rows.number_at(execution_row, rows.EXECUTION_JOB)
     if next(iter(families.scan_keys(reader, families.key_of(families.SIGNAL, job))), None) is None:

@@ -2,6 +2,8 @@
 
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.store import keys, rows
+from raftsched.store.environment import Reads
+from raftsched.store.executions import journals
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.v1 import execution_pb2
 
@@ -17,17 +19,20 @@ def is_finished(execution_row: bytes) -> bool:
     )
 
 
-def keeps_payload(execution_row: bytes) -> bool:
+def keeps_payload(reader: Reads, execution: int, execution_row: bytes) -> bool:
     """Whether the replay uses a payload that is stored with the dead letter, rather than the job's current payload.
 
-    It does so only if that payload was given in a trigger, a manual run of the job.
+    It does so only if that payload was given in a trigger, a manual run of the job, or is that of a flow's round.
     """
     flags = execution_row[rows.EXECUTION_CAUSE]
     # An execution also gets its own payload, a copy of the old one, if the job's payload is updated after it fired. The
     # flag OLD_PAYLOAD identifies such a copy, but rows that earlier releases wrote may lack it. Those are recognised by
     # the cause instead: only a trigger, or a replay of one, can have a trigger's payload.
-    may_be_triggered = rows.cause_of(execution_row) in _MAY_BE_TRIGGERED
-    return may_be_triggered and flags & (rows.OWN_PAYLOAD | rows.OLD_PAYLOAD) == rows.OWN_PAYLOAD
+    if flags & (rows.OWN_PAYLOAD | rows.OLD_PAYLOAD) != rows.OWN_PAYLOAD:
+        return False
+    if rows.cause_of(execution_row) in _MAY_BE_TRIGGERED:
+        return True
+    return bool((journal := journals.of_execution(reader, execution)) and journal.round)
 
 
 def latest_replay(executions: ExecutionReader, execution: int) -> tuple[int, bytes | None]:

@@ -31,10 +31,9 @@ def is_cancelled(reader: Reads, executions: ExecutionReader, family: Family) -> 
 
 
 def are_cancelled(reader: Reads, executions: ExecutionReader, children: ChildRange | None) -> bool:
-    return children is not None and (
-        families.get_spawn(reader, children.family, children.spawn).cancelled
-        or is_cancelled(reader, executions, families.get(reader, children.family))
-    )
+    if children is None or (spawn := families.get_spawn(reader, children.family, children.spawn)).is_cleanup:
+        return False
+    return spawn.cancelled or is_cancelled(reader, executions, families.get(reader, children.family))
 
 
 def refuses_replay(reader: Reads, executions: ExecutionReader, job: int, execution: int) -> bool:

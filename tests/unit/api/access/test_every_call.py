@@ -32,7 +32,7 @@ METHODS = {
 RANKS = (Role.VIEWER, Role.OPERATOR, Role.EDITOR, Role.ADMIN)
 # The minimum role for each call as the manual states it, by a pattern on the call's name. The first match applies.
 LEAST_ROLES = (
-    (r"SpawnChildren|CheckWait|CancelChildren|AmendJournal", 3),
+    (r"SpawnChildren|CheckWait|CancelChildren|AmendJournal|SetCleanup|ContinueAsNew", 3),
     (
         r".*(Grants?|Node)|ListRefusals|SetAccessMode|Backup|Transfer.*|Start.*|(Put|Delete|Test|Ensure)(Limit|.*Channel)",
         3,
@@ -43,7 +43,7 @@ LEAST_ROLES = (
 )
 OF_WORKERS = (
     r"Claim|Complete|BulkChangeKeys|GetResult|WhoAmI|.*Journal|.*Children|CheckWait|ReportSchedules|ReceiveBroadcasts"
-    r"|GetKeys|ListSetMembers|CheckSchedules"
+    r"|GetKeys|ListSetMembers|CheckSchedules|SetCleanup|ContinueAsNew"
 )
 OF_CLUSTER = (
     r".*(Queue|Demand|Worker|Limit|Circuit|Channel|Deliveries|Verification|Node|Leadership).*"
@@ -86,13 +86,14 @@ def request_for(method: Any, namespace: str, ids: dict[str, int]) -> Any:
         "name": "default" if name == "GetQueue" else None,
         "job_id": ids.get("job"),
         "execution_id": ids.get("execution")
-        if re.fullmatch(r"GetResult|.*(Output|Children|Journal|Wait)", name)
+        if re.fullmatch(r"GetResult|.*(Output|Children|Journal|Wait|Cleanup|AsNew)", name)
         else None,
         "execution_ids": [ids.get("execution", 0)],
         "filter": {"namespace": namespace} if namespace else None,
         "job": {"id": ids.get("job"), "priority": 3} if name == "UpdateJob" else job,
         "update_mask": {"paths": ["priority"]},
         "jobs": [job],
+        "cleanup": job,
         "requests": [{"job": job}],
         "changes": [{"handler": "h", "name": "new", "remove": True}],
         "nodes": [step],

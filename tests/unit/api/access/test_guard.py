@@ -148,6 +148,7 @@ async def test_who_am_i_returns_the_role_and_the_allowed_calls(teams: Teams) -> 
         "Claim",
         "Complete",
         "Connect",
+        "ContinueAsNew",
         "GetJournal",
         "GetKeys",
         "GetResult",
@@ -155,6 +156,7 @@ async def test_who_am_i_returns_the_role_and_the_allowed_calls(teams: Teams) -> 
         "ListSetMembers",
         "ReceiveBroadcasts",
         "ReportSchedules",
+        "SetCleanup",
         "SpawnChildren",
         "WhoAmI",
     )

@@ -41,6 +41,7 @@ READS = re.compile("WhoAmI|Get|List|Preview|Explain|Compare|Watch|Wait|Backup|Ch
 # Calls by workers and handlers, and a check that changes no data.
 UNAUDITED = {"Connect", "Claim", "Complete", "BulkChangeKeys", "WriteKeys", "StartVerification"}
 UNAUDITED |= {"SpawnChildren", "CheckWait", "AmendJournal", "CancelChildren", "ReportSchedules"}
+UNAUDITED |= {"SetCleanup", "ContinueAsNew"}
 # Broadcasts are never stored.
 UNAUDITED |= {"PublishBroadcasts", "ReceiveBroadcasts"}
 # These changes are made by Raft, not by a command. They have separate tests below.

@@ -255,6 +255,8 @@ def _examples(node: Node, job: int) -> dict[str, Any]:
         "spawn_children": _spawn(block.executions[0], block.token, "new"),
         "cancel_children": {"spawn": 1},
         "amend_journal": {"execution_id": block.executions[0], "unhandled_spawns": [1], "patch": "new"},
+        "set_cleanup": {"name": "undo", "create": _spawn(block.executions[0], block.token, "new").create},
+        "continue_as_new": {"execution_id": block.executions[1]},
         "signal_job": {"signal": "text"},
         "create_bulk_action": {"action": _BULK_ACTION},
     }

@@ -30,9 +30,12 @@ Invariants:
 * A command that may end a wait, such as a child's Ack, only adds to that queue. Parents wake or end after the entry's
   last command, so no rule finds an execution changed that it has just read.
 * A parent that has ended has no wait and no upload. Its children are still counted (orphans.py).
-* Nothing below a cancelled family or spawn is leased, woken or replayed (cancelling.py).
+* Nothing below a cancelled family or spawn is leased, woken or replayed (cancelling.py), except the *cleanups* that a
+  cancelled parent has named (cleanups.py).
 * A family is *open* while its parent is unfinished or an unresolved dead letter. Its children stay until it is no
   longer open or being cancelled (retention/kept_children.py). The family is removed after its parent's execution.
+
+A flow that continues as new gets a new family and journal for each *round* (rounds.py).
 
 Cancels, replays and removals reach the children in bounded slices; see commands/family_work.py.
 """

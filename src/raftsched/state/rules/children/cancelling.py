@@ -31,6 +31,8 @@ from raftsched.v1 import child_pb2, worker_pb2
 
 # Cancelling one child by itself takes as long as writing this many rows.
 _SINGLE_COST = 8
+# The families of rounds have higher ids than any execution.
+_ABOVE_ALL_IDS = 1 << 63
 
 
 def cancel_family(context: ApplyContext, family: Family) -> None:
@@ -150,7 +152,7 @@ def keeps_children(context: ApplyContext, job: int) -> bool:
 
 
 def _newest_families(context: ApplyContext, job: int) -> Iterator[Family]:
-    return islice(families_from(context, job, context.state.executions), HISTORY_SEARCH_MAX)
+    return islice(families_from(context, job, _ABOVE_ALL_IDS), HISTORY_SEARCH_MAX)
 
 
 def check_deletable(context: ApplyContext, job: int) -> None:

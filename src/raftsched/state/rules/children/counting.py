@@ -4,10 +4,11 @@ from bisect import bisect_left
 
 import numpy as np
 
+from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
-from raftsched.state.rules.children import cancelling, orphans, parents, spawning
+from raftsched.state.rules.children import cancelling, cleanups, orphans, parents, spawning
 from raftsched.state.rules.retention import kept_children
 from raftsched.store.executions import families
 
@@ -31,3 +32,5 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: E
         elif status == ExecutionState.DEAD_LETTER:
             orphans.on_parent_ended(context, family)
         kept_children.release(context, family)
+    if status == ExecutionState.CANCELLED and context.level >= levels.CLEANUPS:
+        cleanups.on_cancelled(context, ended.batch)

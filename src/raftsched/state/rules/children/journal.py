@@ -1,4 +1,4 @@
-"""Keeps an execution's journal: its handler's steps, spawns, waits, cancels and patches, in order.
+"""Keeps an execution's journal: its handler's steps, spawns, waits, cancels, patches and cleanups, in order.
 
 Workers compare each run with the journal (docs/journal-protocol.md). The cluster decides which outcomes are final:
 
@@ -23,7 +23,7 @@ rows, and appended.
 """
 
 from raftsched.internal.v1.journal_pb2 import StoredJournal, StoredJournalEntry
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import JournalAmended
@@ -35,6 +35,7 @@ from raftsched.store.executions.families import Spawn
 from raftsched.v1.child_pb2 import (
     JOURNAL_ENTRY_TYPE_PATCH,
     JOURNAL_ENTRY_TYPE_STEP,
+    JOURNAL_ENTRY_TYPE_WAIT,
     JOURNAL_OUTCOME_DONE,
     JOURNAL_OUTCOME_FAILED,
     JOURNAL_OUTCOME_RESULT_LOST,
@@ -61,24 +62,41 @@ class Run:
 
     def check_room(self) -> None:
         """Raises InvalidField if the journal is full."""
+        if problem := self.why_full():
+            advice = "begin an empty journal with continue_as_new, or move work into children"
+            raise InvalidField(f"{problem[0]}; {advice}", field="execution_id", limit=str(problem[1]))
+
+    def why_full(self) -> tuple[str, int] | None:
+        """Returns the limit that the journal has reached, in words and as a number."""
         if self.journal.length >= (limit := limits.JOURNAL_MAX_ENTRIES):
-            problem = f"an execution can make at most {limit:,} steps, spawns and waits; move some into children"
-            raise InvalidField(problem, field="execution_id", limit=str(limit))
+            return f"an execution can make at most {limit:,} steps, spawns and waits", limit
+        if self.journal.value_bytes >= (limit := limits.JOURNAL_MAX_BYTES):
+            return f"a journal holds at most {limit:,} bytes of results, errors and signals", limit
+        return None
 
     def append(self, identity: bytes, entry: JournalEntry, key: StepKey = RUN_KEY) -> StoredJournalEntry:
         entry.start_time.FromMilliseconds(self._context.now_ms)
         if entry.outcome == JOURNAL_OUTCOME_DONE:
             entry.end_time.CopyFrom(entry.start_time)
         stored = StoredJournalEntry(entry=entry, token=self.token, has_own_key=key.is_own, key_renewals=key.renewals)
+        if self.journal.unclaimed_token != self.token or entry.type == JOURNAL_ENTRY_TYPE_WAIT:
+            # An earlier run's step is too late now, and no step runs beside a wait.
+            self.journal.unclaimed_token = self.journal.unclaimed_ms = 0
         journals.append(self._writer, self.journal, identity, stored)
         return stored
+
+    def count_value(self, entry: JournalEntry) -> bool:
+        """Counts an entry's new value or error towards the limit. Returns whether the caller must store `journal`."""
+        size_bytes = journals.value_bytes(entry) if self._context.level >= levels.ROUNDS else 0
+        self.journal.value_bytes += size_bytes
+        return size_bytes > 0
 
     def replace(self, stored: StoredJournalEntry) -> None:
         journals.replace(self._writer, self.journal.id, stored)
 
     def record(self, entry: JournalEntry) -> None:
         """Appends a call that is DONE at once, unless the journal has it."""
-        if self.find(identity := journals.identity_of(entry.type, entry.name)) is None:
+        if self.find(identity := journals.identity_of(entry.type, entry.name, entry.repeat)) is None:
             go_past_failures(self._context, self.journal, self.token)
             entry.outcome = JOURNAL_OUTCOME_DONE
             self.append(identity, entry)

@@ -1,8 +1,8 @@
 """Makes a run count against its job's overlap policy for as long as its tree has orphans.
 
-An *orphan* is an unfinished child whose parent has ended: as a dead letter, or before the child's replay. Its family is
-listed under the tree's root (store/executions/orphan_rows.py) until no child is unfinished. That covers every
-descendant: an unfinished job is the root, or the child of an unfinished parent, or an orphan.
+An *orphan* is an unfinished child whose parent has ended: as a dead letter, by a cancel, or before the child's replay.
+Its family is listed under the tree's root (store/executions/orphan_rows.py) until no child is unfinished. That covers
+every descendant: an unfinished job is the root, or the child of an unfinished parent, or an orphan.
 
 A handler that is not strict may rely on a wait's timeout to let the next occurrence start. If such a root has waited,
 its orphans are not listed, and its journal gets a warning.

@@ -2,7 +2,7 @@
 
 A replay either *continues* or starts *afresh*. One that continues takes the journal and the family over, and reopens
 the failures that the handler has not gone past. One that starts afresh gets only the signals that no wait has returned,
-and the keys of the steps that have not succeeded.
+the cleanups, and the keys of the steps that have not succeeded.
 
 A replay that continues can first forget the end of the journal, and so begin at a step or a wait.
 store/executions/journal_cuts.py finds that end, and replay_choices.py the replays that need the operator's choice.
@@ -12,7 +12,7 @@ from raftsched.internal.v1.command_pb2 import ReplayDeadLetters
 from raftsched.internal.v1.journal_pb2 import StoredJournal
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.children import cancelling, orphans, parents
+from raftsched.state.rules.children import cancelling, cleanups, orphans, parents
 from raftsched.state.rules.children.journal import journal_for, unhandle_spawn
 from raftsched.state.rules.executions import borrowing
 from raftsched.state.rules.retention import kept_children
@@ -98,6 +98,7 @@ def forget_from(context: ApplyContext, execution: int, execution_row: bytes, fro
     for spawned in cut.spawns:
         journals.replace(writer, journal.id, spawned)
     journal.length = cut.forgotten[0].entry.position
+    journal.value_bytes = max(0, journal.value_bytes - sum(journals.value_bytes(one.entry) for one in cut.forgotten))
     journals.put(writer, journal)
     if family := families.of_execution(writer, execution):
         # A wait that is made anew gets a new deadline.
@@ -154,6 +155,7 @@ def _leave_journal(context: ApplyContext, left: StoredJournal, empty: StoredJour
     if has_rows or left.earlier:
         left.is_replayed = True
         empty.earlier[:] = [left.id, *left.earlier] if has_rows else left.earlier
+        empty.round, empty.round_token = left.round, left.round_token
         if left.HasField("strict"):
             empty.strict = left.strict
         journals.put(context.writer, left)
@@ -173,6 +175,7 @@ def _continue_family(context: ApplyContext, family: Family, replay: int) -> None
 def _leave_family(context: ApplyContext, family: Family, replay: int) -> None:
     cancelling.cancel_family(context, family)
     kept_children.release(context, family)
+    cleanups.hand_over(context, family, Family(replay, family.job, replay, family.depth))
     # The signals of a recurring or triggered run belong to its family, and their senders will not send them again.
     old, new = (families.key_of(families.SIGNAL, family.job, owner) for owner in (family.id, replay))
     for key, value in list(families.scan(context.writer, old)):

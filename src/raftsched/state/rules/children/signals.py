@@ -74,7 +74,11 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
     if family:
         parents.keep(context, family)
     digest = execution_row and journals.payload_digest(writer, execution, execution_row)
-    if execution_row and context.level >= levels.CHOSEN_REPLAYS and _awaits_jobs_payload(execution_row):
+    if (
+        execution_row
+        and context.level >= levels.CHOSEN_REPLAYS
+        and _awaits_jobs_payload(context, execution, execution_row)
+    ):
         digest = None
     receiver = Receiver(is_triggered, digest or signal_rows.job_digest(writer, job))
     _put(context, key, value, receiver)
@@ -87,9 +91,10 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
     return Signalled(job, existed=False)
 
 
-def _awaits_jobs_payload(execution_row: bytes) -> bool:
+def _awaits_jobs_payload(context: ApplyContext, execution: int, execution_row: bytes) -> bool:
     """Whether the execution is a dead letter whose replay gets the job's payload, for which a signal is then meant."""
-    return execution_row[rows.EXECUTION_STATUS] == ExecutionState.DEAD_LETTER and not keeps_payload(execution_row)
+    is_dead = execution_row[rows.EXECUTION_STATUS] == ExecutionState.DEAD_LETTER
+    return is_dead and not keeps_payload(context.writer, execution, execution_row)
 
 
 def _refuse_if_removed(context: ApplyContext, kind: bytes, number: int) -> None:

@@ -42,7 +42,7 @@ def _upload_page(context: ApplyContext, command: command_pb2.SpawnChildren, exec
         return Spawned(spawn.number, spawn.total)
     if family.cancelled or execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
         raise JobStateForbids("The execution is being cancelled, so it cannot spawn children.")
-    size = _check_page(context, command.create, execution_row)
+    size = check_page(context, command.create, execution_row)
     upload_key = families.own_key(family.id, families.UPLOAD) + families.hashed(command.key)
     stored = Upload.unpack(value) if (value := writer.get(table, upload_key)) else None
     upload = _upload_of(context, command, stored)
@@ -55,17 +55,21 @@ def _upload_page(context: ApplyContext, command: command_pb2.SpawnChildren, exec
 
     parents.keep(context, family)
     if stored and stored.id != upload.id:
-        _discard(context, upload_key, stored)
+        discard(context, upload_key, stored)
     if size:
-        page = command_pb2.Command(create_jobs=command.create, trace=context.trace)
-        page_key = families.key_of(families.PAGE, upload.id) + keys.pack_small_id(upload.size)
-        writer.put(table, page_key, keys.pack_id(context.now_ms) + page.SerializeToString(deterministic=True))
+        put_page(context, families.key_of(families.PAGE, upload.id) + keys.pack_small_id(upload.size), command.create)
     upload = upload._replace(size=upload.size + size)
     if not command.last:
         writer.put(table, upload_key, upload.pack())
         return Spawned()
     writer.delete(table, upload_key)
     return _seal(context, family, command.key, upload)
+
+
+def put_page(context: ApplyContext, page_key: bytes, create: command_pb2.CreateJobs) -> None:
+    page = command_pb2.Command(create_jobs=create, trace=context.trace)
+    value = keys.pack_id(context.now_ms) + page.SerializeToString(deterministic=True)
+    context.writer.put(context.tables.families, page_key, value)
 
 
 def _upload_of(context: ApplyContext, command: command_pb2.SpawnChildren, stored: Upload | None) -> Upload:
@@ -80,7 +84,7 @@ def _columns(context: ApplyContext, create: command_pb2.CreateJobs) -> JobColumn
     return columns(context.writer, create) if create.jobs else packed_columns(context.writer, create)
 
 
-def _check_page(context: ApplyContext, create: command_pb2.CreateJobs, parent_row: bytes) -> int:
+def check_page(context: ApplyContext, create: command_pb2.CreateJobs, parent_row: bytes) -> int:
     """Returns the number of jobs. Raises InvalidField unless they can be created at any later time."""
     jobs = _columns(context, create)
     if not jobs.profiles:
@@ -119,10 +123,15 @@ def _seal(context: ApplyContext, family: Family, key: str, upload: Upload) -> Sp
     families.put_spawn(writer, Spawn(family.id, number, upload.size, key=key))
     by_key = families.own_key(family.id, families.SPAWN_KEY) + families.hashed(key)
     writer.put(table, by_key, keys.pack_small_id(number))
+    create_later(context, family.id, number, upload)
+    return Spawned(number, upload.size)
+
+
+def create_later(context: ApplyContext, family: int, spawn: int, upload: Upload) -> None:
+    """Queues the upload's pages to become the children of a sealed spawn."""
     if upload.size:
         item = families.key_of(families.TO_CREATE, context.index, upload.id)
-        writer.put(table, item, keys.pack_id(family.id) + keys.pack_id(number))
-    return Spawned(number, upload.size)
+        context.writer.put(context.tables.families, item, keys.pack_id(family) + keys.pack_id(spawn))
 
 
 def create_page(context: ApplyContext, upload: int, item: bytes) -> tuple[command_pb2.CreateJobs, JobColumns] | None:
@@ -134,7 +143,10 @@ def create_page(context: ApplyContext, upload: int, item: bytes) -> tuple[comman
     value = _take_page(context, upload)
     page = command_pb2.Command.FromString(value[keys.ID_BYTES :])
     jobs = _columns(context, page.create_jobs)
-    if (arrived_ms := keys.unpack_id(value[: keys.ID_BYTES])) > context.now_ms:
+    if spawn.is_cleanup:
+        # A start deadline must not count from the time at which the handler has named it.
+        jobs = replace(jobs, due_ms=[context.now_ms])
+    elif (arrived_ms := keys.unpack_id(value[: keys.ID_BYTES])) > context.now_ms:
         # The clock has been set back since the page arrived.
         due_ms = [
             context.rewind.corrected_run_at_ms(one, arrived_ms, context.now_ms, is_delayed=at in jobs.delayed)
@@ -152,15 +164,15 @@ def create_page(context: ApplyContext, upload: int, item: bytes) -> tuple[comman
             context.tables.families, families.key_of(families.TO_CREATE, context.index + 1, upload), item
         )
     is_cancelled = spawn.cancelled or families.get(context.writer, spawn.family).cancelled
-    return None if is_cancelled else (page.create_jobs, jobs)
+    return None if is_cancelled and not spawn.is_cleanup else (page.create_jobs, jobs)
 
 
 def discard_uploads(context: ApplyContext, family: Family) -> None:
     for key, value in list(families.scan(context.writer, families.own_key(family.id, families.UPLOAD))):
-        _discard(context, key, Upload.unpack(value))
+        discard(context, key, Upload.unpack(value))
 
 
-def _discard(context: ApplyContext, upload_key: bytes, upload: Upload) -> None:
+def discard(context: ApplyContext, upload_key: bytes, upload: Upload) -> None:
     context.writer.delete(context.tables.families, upload_key)
     context.writer.put(context.tables.families, families.key_of(families.TO_DISCARD, upload.id), b"")
 

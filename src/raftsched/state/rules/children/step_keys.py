@@ -3,19 +3,20 @@
 A step keeps the key with which it has begun, through tries, runs and replays: its effect may have happened, so the
 other system must recognize the repeat. That includes the run's key, which a worker without `uses_own_key` gives to all
 steps. Only a replay that forgets a DONE step *renews* the key, because the operator has then chosen a second effect.
+Each round of a flow has other keys.
 
 A replay that starts afresh cannot visit every entry, so the journals that it leaves are consulted at each new step.
 """
 
+from hashlib import sha256
 from typing import NamedTuple
 
 from raftsched.internal.v1.journal_pb2 import StoredJournal, StoredJournalEntry
-from raftsched.store import keys
 from raftsched.store.environment import Reads
 from raftsched.store.executions import journals
 from raftsched.v1.child_pb2 import JOURNAL_OUTCOME_DONE
 
-_HASH_BYTES = 8
+_HASH_DIGITS = 16
 
 
 class StepKey(NamedTuple):
@@ -24,14 +25,18 @@ class StepKey(NamedTuple):
     is_own: bool
     renewals: int = 0
 
-    def text(self, run_key: str, name: str) -> str:
-        """Returns ClaimResponse.step_key."""
+    def seed(self, journal: StoredJournal) -> str:
+        """Returns CompleteResponse.step_key_seed."""
+        return f"{journal.round}/{self.renewals}/"
+
+    def text(self, journal: StoredJournal, run_key: str, name: str) -> str:
+        """Returns ClaimResponse.step_key. Workers compute the same for a step that they do not claim."""
         if not self.is_own:
             return ""
-        return f"{run_key}-{keys.digest_key((keys.pack_id(self.renewals), name.encode()))[:_HASH_BYTES].hex()}"
+        return f"{run_key}-{sha256((self.seed(journal) + name).encode()).hexdigest()[:_HASH_DIGITS]}"
 
 
-RUN_KEY = StepKey(False)
+RUN_KEY, FIRST_KEY = StepKey(False), StepKey(True)
 
 
 def decide(
@@ -45,6 +50,12 @@ def decide(
     if last is None:
         return StepKey(wants_own)
     return StepKey(wants_own if last.entry.outcome == JOURNAL_OUTCOME_DONE else last.has_own_key, _renewals(last))
+
+
+def are_all_new(reader: Reads, journal: StoredJournal) -> bool:
+    """Whether every step that the journal lacks gets FIRST_KEY."""
+    may_have_begun = journal.earlier or journals.predates_journals(reader, journal.id)
+    return not (may_have_begun or (journal.id != journal.execution and journals.has_forgotten(reader, journal.id)))
 
 
 def _latest(

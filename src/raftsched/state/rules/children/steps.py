@@ -2,14 +2,18 @@
 
 A run may call a name again after it has failed. Each such call has its own entry, with a higher `repeat`, and only the
 newest entry of a name ever changes. A command may lack its `StepCall`. A failed step then stays PENDING.
+
+A success can stand for the claim of the run's next new step, if that claim would only have appended an entry. The
+*unclaimed* step then gets its entry with its own completion, or with a claim that its worker sends if it takes long.
 """
 
 from raftsched.internal.v1.command_pb2 import ClaimKey, CompleteKey
+from raftsched.internal.v1.journal_pb2 import StoredJournalEntry
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, JobStateForbids, KeyNotOwned
 from raftsched.state.context import ApplyContext
-from raftsched.state.results import KeyClaimed
-from raftsched.state.rules.children import cancelling, step_keys, tries
+from raftsched.state.results import Done, KeyClaimed, NextStepClaimed
+from raftsched.state.rules.children import cancelling, parents, step_keys, tries
 from raftsched.state.rules.children.journal import Run, go_past_failures
 from raftsched.state.rules.circuits import of_work
 from raftsched.store import keys, rows
@@ -28,6 +32,7 @@ from raftsched.v1.execution_pb2 import RESULT_ENCODING_JSON
 
 # A step's key is the execution's idempotency key, this separator, and the step's name.
 SEPARATOR = "/step/"
+_DONE = Done()
 
 
 def claim(context: ApplyContext, command: ClaimKey, unjournaled: DedupRow | None) -> KeyClaimed | None:
@@ -40,7 +45,7 @@ def claim(context: ApplyContext, command: ClaimKey, unjournaled: DedupRow | None
         return None
     name, execution_row = found
     run, call = Run(context, command.execution, command.token, execution_row), command.step
-    stored = run.find(identity := journals.identity_of(JOURNAL_ENTRY_TYPE_STEP, name))
+    stored = run.find(identity := _identity(name))
     entry = JournalEntry(
         type=JOURNAL_ENTRY_TYPE_STEP,
         name=name,
@@ -65,12 +70,11 @@ def claim(context: ApplyContext, command: ClaimKey, unjournaled: DedupRow | None
     wants_own = call.uses_own_key and context.level >= levels.DETAILED_JOURNALS
     # A step that has begun outside a journal has had the run's key.
     key = step_keys.decide(context.writer, run.journal, identity, stored, wants_own=wants_own and not unjournaled)
-    if key.is_own and not wants_own:
+    if (key.is_own or (run.journal.unclaimed_token and not stored)) and not wants_own:
         # This worker would repeat the effect under another key, so it must leave the step to a newer one.
         return KeyClaimed(False, False, b"", 0, 0)
-    step_key = key.text(command.key.partition(SEPARATOR)[0], name)
-    is_spared = bool(context.limits.circuits.breakers) and of_work.spares(context, execution_row)
-    granted = KeyClaimed(True, False, b"", command.token, families.NEVER_MS, is_spared, step_key)
+    step_key = key.text(run.journal, command.key.partition(SEPARATOR)[0], name)
+    granted = KeyClaimed(True, False, b"", command.token, families.NEVER_MS, _is_spared(context, run), step_key)
     if stored and stored.token == command.token and call.repeat <= stored.entry.repeat:
         # The claim has arrived before.
         return granted
@@ -96,8 +100,8 @@ def claim(context: ApplyContext, command: ClaimKey, unjournaled: DedupRow | None
     return granted
 
 
-def complete(context: ApplyContext, command: CompleteKey) -> bool:
-    """Ends a step. Returns False if the key is no step of a journal. Raises KeyNotOwned or InvalidField.
+def complete(context: ApplyContext, command: CompleteKey) -> Done | NextStepClaimed | None:
+    """Ends a step. Returns None if the key is no step of a journal. Raises KeyNotOwned or InvalidField.
 
     A result counts even after the lease has ended, unless another run has claimed the step since.
     """
@@ -106,14 +110,15 @@ def complete(context: ApplyContext, command: CompleteKey) -> bool:
         context.writer.get(context.tables.families, _lease_key(command)) or b""
     )
     if not execution or not (found := _step_of(context, command, execution)):
-        return False
+        return None
     name, execution_row = found
-    run = Run(context, execution, command.token, execution_row)
-    if (stored := run.find(journals.identity_of(JOURNAL_ENTRY_TYPE_STEP, name))) is None:
-        if run.journal.is_replayed:
-            # The replay has forgotten the step.
-            raise KeyNotOwned(key=command.key)
-        return False
+    run, identity = Run(context, execution, command.token, execution_row), _identity(name)
+    if (stored := run.find(identity)) is None and run.journal.is_replayed:
+        # The replay has forgotten the step.
+        raise KeyNotOwned(key=command.key)
+    is_unclaimed = stored is None and call.is_unclaimed and run.journal.unclaimed_token == command.token
+    if (stored := _unclaimed_entry(run, name) if is_unclaimed else stored) is None:
+        return None
     if stored.token != command.token:
         raise KeyNotOwned(key=command.key)
     check_error(call.error)
@@ -121,16 +126,38 @@ def complete(context: ApplyContext, command: CompleteKey) -> bool:
     is_failure = call.HasField("error") and not call.result_lost
     if entry.outcome != JOURNAL_OUTCOME_PENDING or (is_failure and call.repeat < entry.repeat):
         # The completion has arrived before.
-        return True
+        return _DONE
 
+    _give_outcome(context, run, entry, command)
+    has_grown, claims_next = run.count_value(entry), call.claims_next and _may_claim_next(context, run, entry)
+    if claims_next:
+        run.journal.unclaimed_token, run.journal.unclaimed_ms = command.token, context.now_ms
+    if is_unclaimed:
+        journals.append(context.writer, run.journal, identity, stored)
+    else:
+        run.replace(stored)
+        if has_grown or claims_next:
+            journals.put(context.writer, run.journal)
+    return NextStepClaimed(step_keys.FIRST_KEY.seed(run.journal)) if claims_next else _DONE
+
+
+def _unclaimed_entry(run: Run, name: str) -> StoredJournalEntry:
+    """Returns the entry that a claim would have appended."""
+    entry = JournalEntry(type=JOURNAL_ENTRY_TYPE_STEP, name=name, outcome=JOURNAL_OUTCOME_PENDING)
+    entry.start_time.FromMilliseconds(run.journal.unclaimed_ms)
+    return StoredJournalEntry(entry=entry, token=run.token, has_own_key=True)
+
+
+def _give_outcome(context: ApplyContext, run: Run, entry: JournalEntry, command: CompleteKey) -> None:
+    call = command.step
     entry.concurrent |= call.concurrent
     if call.end_order and context.level >= levels.DETAILED_JOURNALS:
         entry.end_order = call.end_order
     entry.end_time.FromMilliseconds(context.now_ms)
     if call.HasField("error"):
-        entry.outcome = JOURNAL_OUTCOME_FAILED if is_failure else JOURNAL_OUTCOME_RESULT_LOST
+        entry.outcome = JOURNAL_OUTCOME_RESULT_LOST if call.result_lost else JOURNAL_OUTCOME_FAILED
         entry.error.CopyFrom(call.error)
-        if is_failure and call.is_retried and context.level >= levels.FAILED_TRIES:
+        if call.is_retried and not call.result_lost and context.level >= levels.FAILED_TRIES:
             # Even in a later run, the next try must get an entry of its own.
             entry.handled = True
             tries.on_failure(context, run, entry)
@@ -140,8 +167,35 @@ def complete(context: ApplyContext, command: CompleteKey) -> bool:
         if command.HasField("step"):
             run.reset_attempts()
         tries.on_success(context, run, entry)
-    run.replace(stored)
-    return True
+
+
+def _may_claim_next(context: ApplyContext, run: Run, finished: JournalEntry) -> bool:
+    """Whether a claim of any new step would now be granted with its first key, and change nothing but its own entry."""
+    journal, execution_row = run.journal, run.execution_row
+    return (
+        context.level >= levels.UNCLAIMED_STEPS
+        and finished.outcome == JOURNAL_OUTCOME_DONE
+        and journal.length + 1 < limits.JOURNAL_MAX_ENTRIES
+        and not run.why_full()
+        and parents.is_leased(execution_row, run.token)
+        and step_keys.are_all_new(context.writer, journal)
+        and not _is_spared(context, run)
+        and not journals.unhandled(context.writer, journal.id, run.token)
+        and not cancelling.is_being_cancelled(context, journal.execution, execution_row)
+    )
+
+
+def _is_spared(context: ApplyContext, run: Run) -> bool:
+    return bool(context.limits.circuits.breakers) and of_work.spares(context, run.execution_row)
+
+
+def _identity(name: str) -> bytes:
+    return journals.identity_of(JOURNAL_ENTRY_TYPE_STEP, name)
+
+
+def is_own_key(context: ApplyContext, command: ClaimKey, occurrence: bytes) -> bool:
+    """Whether an ordinary dedup key is the idempotency key of one of the claiming run's steps."""
+    return context.level >= levels.ROUNDS and command.key.startswith("{}@{}-".format(*keys.unpack_pair(occurrence)))
 
 
 def refuse_step_call(command: ClaimKey | CompleteKey) -> None:

@@ -133,6 +133,8 @@ def _decide(context: ApplyContext, run: Run, family: Family, wait: Wait, entry: 
         entry.encoding = checked.encoding  # type: ignore[assignment]
         if checked.signal:
             signals.on_received(context, run, family, wait, checked.signal)
+            if run.count_value(entry):
+                journals.put(context.writer, run.journal)
     elif wait.deadline_ms <= context.now_ms:
         has_slept = sleeps.is_sleep(wait.signals)
         entry.outcome = JOURNAL_OUTCOME_DONE if has_slept else JOURNAL_OUTCOME_TIMED_OUT

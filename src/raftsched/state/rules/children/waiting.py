@@ -9,7 +9,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.retry import PAUSED_CLASS, SHUTDOWN_CLASS, WAITING_CLASS
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import WaitChecked
-from raftsched.state.rules.children import returning, signals, tries
+from raftsched.state.rules.children import returning, rounds, signals, tries
 from raftsched.state.rules.children.journal import Run, go_past_failures
 from raftsched.state.rules.executions import failures, retries
 from raftsched.state.rules.executions.revoke import revoke
@@ -184,4 +184,5 @@ def recheck(context: ApplyContext, family_id: int, _item: bytes) -> None:
     if wait.returned:
         returning.end(context, execution_key, execution_row, families.held_result(context.writer, family), spawns)
     else:
+        rounds.begin_if_staged(context, family, wait, execution_row)
         retries.make_retries_ready(context, [family.execution])

@@ -28,7 +28,7 @@ from raftsched.state.rules.job_keys import places
 from raftsched.state.rules.occurrences import deferral
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import arrays, id_columns, keys, rows
-from raftsched.store.executions import families
+from raftsched.store.executions import families, winding_down
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.families import Family
 from raftsched.store.jobs import key_holders
@@ -92,6 +92,8 @@ def _end_handlers(context: ApplyContext, stopped: Sequence[StoppingHandler]) -> 
     for one in stopped:
         context.writer.delete_many(context.tables.key_holders, [*one.rows()])
         _leave_overlap_policies(context, one)
+        if not any(key_holders.handlers_of(context.writer, one.execution)):
+            winding_down.on_handlers_stopped(context.writer, one.execution)
         if (one.profile or one.concurrency_key) and _has_outlasted_its_row(context, one):
             # Only this handler may have kept the sweep from removing its profile, or the key's name.
             context.catalog.marks.note_reference_dropped()
@@ -121,9 +123,14 @@ def on_executions_ended(context: ApplyContext, ended: EndedExecutions, status: E
     """Must run before the jobs leave their places. A parent succeeds only after its last child has ended."""
     if status != ExecutionState.SUCCEEDED:
         for _, family in families.among_executions(context.writer, ended.batch.ids.tolist()):
-            if family.children and (root := key_holders.root_of(context.writer, family.job)):
-                key_holders.put(context.writer, key_holders.family_rows(family.id, root))
-                families.recheck_later(context.writer, family.id)
+            hold_for_children(context, family)
+
+
+def hold_for_children(context: ApplyContext, family: Family) -> None:
+    """Lets the family of an ended parent hold its tree's job key, if it has children."""
+    if family.children and (root := key_holders.root_of(context.writer, family.job)):
+        key_holders.put(context.writer, key_holders.family_rows(family.id, root))
+        families.recheck_later(context.writer, family.id)
 
 
 def on_replayed(context: ApplyContext, job: int) -> None:
