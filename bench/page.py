@@ -344,6 +344,42 @@ def celery() -> str:
 
 
 @block
+def flows() -> str:
+    if not (RESULTS / "flows.json").exists():
+        return "No result is stored. `python -m bench.flows --publish` measures the loads, and writes the table here.\n"
+    result = read("flows.json")
+    systems = result["systems"]
+    titles = {
+        "steps_s": "{steps:,} steps in sequence, in s",
+        "flows_per_s": "{at_once:,} flows of ten steps at once: flows/s",
+        "server_cpu_s": "the same: CPU time of the node or of PostgreSQL, in s",
+        "all_cpu_s": "the same: CPU time of all processes, in s",
+        "wake_ms": "a step and a wake after {wakes:,} steps, in ms",
+        "entry_us": "the same: for each entry of the journal, in µs",
+        "children_s": "{children:,} children, each awaited, in s",
+        "first_rounds_ms": "a loop of {loop:,} rounds: a round in the first tenth, in ms",
+        "last_rounds_ms": "the same in the last tenth",
+        "first_rounds_cpu_ms": "CPU time of node and worker for a round in the first tenth, in ms",
+        "last_rounds_cpu_ms": "the same in the last tenth",
+    }
+
+    def cell(medians: Json, name: str) -> str:
+        if name not in medians:
+            return ""
+        # This figure is a difference of two times, which is noise around 0 for a system that repeats no journal.
+        return f"{medians[name]:z.1f}" if name == "entry_us" else number(medians[name])
+
+    rows = [
+        (title.format(**result["sizes"]), *(cell(system["medians"], name) for system in systems.values()))
+        for name, title in titles.items()
+    ]
+    head = [f"{'DBOS' if name == 'dbos' else 'raftsched'} {system['version']}" for name, system in systems.items()]
+    runs = systems["raftsched"]["runs"]
+    note = f" Each system had {len(runs)} turns, {sum('children_s' in run for run in runs)} of them with the children."
+    return table("flows.json", [result], ("Load", *head), rows, note)
+
+
+@block
 def schedule_costs() -> str:
     result = read("schedule_costs.json")
 
@@ -482,6 +518,11 @@ def rewritten(page: Path) -> str:
     return _GENERATED.sub(lambda found: f"{found[1]}\n{BLOCKS[found[2]]()}\n", page.read_text(encoding="utf-8"))
 
 
+def rewrite_pages() -> None:
+    for page in PAGES:
+        page.write_text(rewritten(page), encoding="utf-8")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("out", nargs="?", type=Path, metavar="OUT", help="a directory with new results")
@@ -493,8 +534,7 @@ def main() -> None:
                 shutil.copy(out / path.name, path)
             else:
                 print(f"{out} has no {path.name}, so the earlier result stays")
-    for page in PAGES:
-        page.write_text(rewritten(page), encoding="utf-8")
+    rewrite_pages()
 
 
 if __name__ == "__main__":
