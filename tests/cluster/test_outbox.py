@@ -13,7 +13,7 @@ import pytest
 import sqlalchemy as sql
 from sqlalchemy.ext.asyncio import AsyncSession, async_scoped_session, async_sessionmaker, create_async_engine
 
-from raftsched.client import InvalidField, JobSpec, Role, SyncClient, TlsFiles, Worker
+from raftsched.client import InvalidField, JobSpec, JobState, Role, SyncClient, TlsFiles, Worker
 from raftsched.outbox import Backlog
 from raftsched.outbox.sqlalchemy import Outbox
 from tests.cluster.harness import Cluster
@@ -231,6 +231,31 @@ async def test_an_asynchronous_application_writes_and_relays(
                 await outbox.aadd(other, *[job(7)] * 30)
             await eventually(is_empty, "the committed rows are sent beside the open transaction")
         assert [one.payload for one in client.list()] == [b"2", *[b"7"] * 30]
+    await engine.dispose()
+
+
+async def test_an_asynchronous_application_signals_and_cancels(
+    local: ClusterWithRoles, database_server: Postgres | MySql, database: str
+) -> None:
+    engine, outbox = create_async_engine(database_server.async_url(database)), alchemy.outbox
+    async with engine.begin() as connection:
+        await connection.run_sync(alchemy.metadata.create_all)
+    async with AsyncSession(engine) as session:
+        await outbox.aadd(session, *(ship.using(job_name=name, delay=3600).prepare(1) for name in ("kept", "ended")))
+        await session.commit()
+        await outbox.aadd(session, ship.prepare_signal("paid", "cash", job="kept"), ship.prepare_cancel(job="kept"))
+        await session.rollback()
+        await outbox.aadd(session, ship.prepare_signal("paid", "card", job="kept"), ship.prepare_cancel(job="ended"))
+        await session.commit()
+    with SyncClient(token=local.tokens.editor) as client:
+        async with outbox.relaying(engine, client, poll=0.02) as relay:
+
+            async def is_empty() -> bool:
+                return await asyncio.to_thread(relay.backlog) == Backlog(0, None, 0)
+
+            await eventually(is_empty, "the outbox is empty")
+        assert [one.state for one in client.list()] == [JobState.SCHEDULED, JobState.CANCELLED]
+        assert not client.signal("kept", "paid", "card")
     await engine.dispose()
 
 

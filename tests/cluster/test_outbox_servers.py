@@ -7,6 +7,7 @@ import itertools
 import pytest
 import sqlalchemy as sql
 
+from tests.unit.outbox import signal_cases
 from tests.unit.outbox import sqlalchemy_cases as cases
 from tests.unit.outbox.contract import DIGEST
 from tests.unit.outbox.server_contract import ServerContract, mails
@@ -89,6 +90,14 @@ class TestRelayOnPostgres(RelayOnServer, cases.RelayCases):
 
 
 class TestRelayOnMySql(RelayOnServer, cases.RelayCases):
+    vendor = "mysql"
+
+
+class TestSignalsOnPostgres(OnServer, signal_cases.SignalCases):
+    vendor = "postgresql"
+
+
+class TestSignalsOnMySql(OnServer, signal_cases.SignalCases):
     vendor = "mysql"
 
 

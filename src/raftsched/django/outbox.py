@@ -11,7 +11,8 @@ from django.db.models.functions import Coalesce, Length
 from raftsched.django.application import app
 from raftsched.django.models import OutboxRow
 from raftsched.django.settings import settings
-from raftsched.outbox import mysql, schedule_rows, signal_rows
+from raftsched.outbox import mysql, schedule_rows
+from raftsched.outbox.due_offsets import DUE_OFFSETS_MS
 from raftsched.outbox.relay import Relay
 from raftsched.outbox.table import TABLE_NAME, Claimed, SetAside, ids_that_fit
 
@@ -85,13 +86,10 @@ def use_autocommit(database: str | None = None) -> None:
 
 def due_at(time_ms: int) -> Case:
     """Returns the value of `due_ms` for a row that is due at this time. A signal's and a schedule's have an offset."""
-    is_schedule = Q(request_id__startswith=schedule_rows.REQUEST_ID_PREFIX)
-    offset_of = (
-        (Q(request_id__startswith=signal_rows.REQUEST_ID_PREFIX), signal_rows.DUE_OFFSET_MS),
-        (is_schedule & Q(request_id__endswith=schedule_rows.REQUEST_ID_SUFFIX), schedule_rows.DUE_OFFSET_MS),
-        (is_schedule, schedule_rows.EARLIER_DUE_OFFSET_MS),
+    offsets = (
+        When(request_id__startswith=prefix, request_id__endswith=suffix, then=Value(time_ms + offset_ms))
+        for prefix, suffix, offset_ms in DUE_OFFSETS_MS
     )
-    offsets = (When(kind, then=Value(time_ms + offset_ms)) for kind, offset_ms in offset_of)
     return Case(*offsets, default=Value(time_ms), output_field=BigIntegerField())
 
 
@@ -138,6 +136,12 @@ class _Rows:
             found = rows.filter(is_between, is_claimed, due_ms__isnull=set_aside).order_by("id")
             fitting = ids_that_fit(found.values_list("id", Length("job"))[:limit])
             return _claimed(found[: len(fitting)])
+
+    def pin(self, row: Claimed, job: bytes) -> bytes | None:
+        with committed_rows(self._database) as rows:
+            own = rows.filter(_is_among(_keys([row])))
+            own.alias(size_bytes=Length("job")).filter(size_bytes=len(row.job)).update(job=job)
+            return next((bytes(stored) for stored in own.values_list("job", flat=True)), None)
 
     def delete(self, rows: Sequence[Claimed]) -> None:
         delete_rows(_keys(rows), self._database)

@@ -148,7 +148,7 @@ def _rows(outgoing: Deliverable) -> list[dict[str, Any]]:
     if isinstance(outgoing, OutgoingSignal):
         return [signal_row(outgoing)]
     if isinstance(outgoing, OutgoingCancel):
-        return [cancel_row(outgoing)]
+        return [cancel_row(outgoing.cancel)]
     if isinstance(outgoing, ScheduleBatch):
         return schedule_rows(outgoing.changes, outgoing.given_id)
     return new_rows(outgoing.specs, app.namespace, outgoing.request_id)

@@ -5,8 +5,9 @@ send, until an operator retries or discards the row. `sqlalchemy.py` and `django
 In each, `claim` reserves rows for one relay, by the same conditional UPDATE on every database. `mysql.py` has the rules
 that both follow on MySQL. `time_limits.py` deducts a row's wait from its job's delay and deadline.
 
-`relay.py` also keeps the order of the rows with one job key, and of signals and cancels. `schedule_order.py` keeps that
-of the changes of named schedules, which `schedule_rows.py` encodes. See docs/outbox.md.
+`relay.py` also keeps the order of the rows with one job key, and of signals and cancels, which `signal_rows.py` and
+`cancel_rows.py` encode. `schedule_order.py` keeps that of the changes of named schedules, which `schedule_rows.py`
+encodes. See docs/outbox.md.
 """
 
 from raftsched.outbox.relay import Relay

@@ -1,4 +1,4 @@
-"""Defines the outbox rows that hold a cancel instead of a job. Only the Django app writes them.
+"""Defines the outbox rows that hold a cancel instead of a job. signal_rows.py has the cancels by name.
 
     job: _BY_KEY, a CancelJobsByKeyRequest
     job: _BY_ID, the job's id u64
@@ -6,6 +6,7 @@
 The request id and `due_ms` are like a signal's.
 """
 
+import copy
 from typing import Any
 
 from google.protobuf.message import DecodeError
@@ -13,9 +14,9 @@ from google.protobuf.message import DecodeError
 from raftsched.client.calls.create_together import ScopedKey
 from raftsched.client.errors import InvalidField
 from raftsched.client.internal.stored_jobs import stored_key
-from raftsched.client.tasks.cancels import CancelById, CancelByKey, OutgoingCancel
-from raftsched.outbox.signal_rows import DUE_OFFSET_MS, REQUEST_ID_PREFIX
-from raftsched.outbox.table import Claimed, now_ms
+from raftsched.client.tasks.cancels import Cancel, CancelById, CancelByKey, CancelByName
+from raftsched.outbox.signal_rows import addressed_row, check_lookup, columns_of
+from raftsched.outbox.table import Claimed
 from raftsched.v1 import job_pb2
 
 # No protobuf message begins with these bytes, whose wire type does not exist.
@@ -23,19 +24,16 @@ _BY_KEY, _BY_ID = b"\x17", b"\x1f"
 _ID_BYTES = 8
 
 
-def cancel_row(outgoing: OutgoingCancel) -> dict[str, Any]:
-    """Returns the column values of the cancel's row."""
-    if isinstance(cancel := outgoing.cancel, CancelByKey):
-        job = _BY_KEY + cancel.request.SerializeToString()
-    else:
-        job = _BY_ID + cancel.job_id.to_bytes(_ID_BYTES)
-    return {
-        "request_id": REQUEST_ID_PREFIX + outgoing.request_id,
-        "handler": cancel.handler,
-        "job": job,
-        "written_ms": now_ms(),
-        "due_ms": DUE_OFFSET_MS,
-    }
+def cancel_row(cancel: Cancel, request_id: str | None = None) -> dict[str, Any]:
+    """Returns the column values of the cancel's row. `request_id` overrides its own. Raises InvalidField."""
+    if isinstance(cancel, CancelByName):
+        return addressed_row(cancel, request_id)
+    if isinstance(cancel, CancelById):
+        return columns_of(cancel.handler, _BY_ID + cancel.job_id.to_bytes(_ID_BYTES), request_id)
+    check_lookup(request := copy.copy(cancel.request))
+    if request_id:
+        request.ClearField("request_id")
+    return columns_of(cancel.handler, _BY_KEY + request.SerializeToString(), request_id)
 
 
 def is_cancel(row: Claimed) -> bool:

@@ -13,9 +13,11 @@ another. Its error is stored, which puts it behind all other rows.
 
 Rows with the same job key must arrive in the order of their ids, or older arguments would replace newer ones. So a
 relay first sends the earlier rows of its keys, even if another relay has claimed them, and it sends no row while an
-earlier row of that key keeps waiting. In the same way, it sends a signal only after the row of the signal's job, and
-after the earlier signals to that job, because `wait_any` returns the one that came first. A cancel by key counts
-as a row with that key.
+earlier row of that key keeps waiting. A cancel by key counts as a row with that key. In the same way, it sends an
+*addressed* row (see signal_rows.py) only after the row of its job, and after the earlier rows with the same address.
+
+Rows may also name one job in different ways, as a signal by its id and a cancel by its key do. Only the cluster can
+tell, so `_overtaken` keeps the order of all of a handler's rows that might.
 
 The changes of named schedules keep their order too; see schedule_order.py. A save or a removal also deletes the earlier
 changes of its schedules that are set aside, whose retry would undo it. A change needs no `memory`: no later change is
@@ -56,10 +58,11 @@ from raftsched.client.internal.stored_jobs import create_each, stored_key, store
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.sync import SyncClient
 from raftsched.client.tasks.cancels import deliver_deferred
+from raftsched.client.tasks.signals import find_job
 from raftsched.outbox import schedule_order, time_limits
 from raftsched.outbox.cancel_rows import cancel_of, is_cancel, key_of
 from raftsched.outbox.schedule_rows import Mark, is_schedule, request_of
-from raftsched.outbox.signal_rows import creates_receiver, has_same_receiver, is_signal, signal_of
+from raftsched.outbox.signal_rows import Addressed, addressed_of, has_same_receiver, is_addressed, is_signal
 from raftsched.outbox.table import ROUND_BYTES, Backlog, Claimed, SetAside, Table, ids_that_fit, now_ms
 
 logger = logging.getLogger(__name__)
@@ -265,32 +268,60 @@ class Relay:
         return rows
 
     def _send(self, claimed: Sequence[Claimed]) -> _Round:
-        """Sends the claimed jobs and signals in order, and then the changes. Raises the error of an outage."""
+        """Sends the claimed jobs, signals and cancels in order, then the changes. Raises the error of an outage."""
         rounds: list[_Round] = []
-        for are_signals, group in itertools.groupby(itertools.filterfalse(is_schedule, claimed), is_signal):
+        own = [*itertools.filterfalse(is_schedule, claimed)]
+        ordered = heapq.merge(self._overtaken(own), own, key=lambda row: row.id)
+        for are_addressed, group in itertools.groupby(ordered, is_addressed):
             rows = [*group]
-            rounds += map(self._send_signal, rows) if are_signals else [self._send_jobs(rows)]
+            rounds += map(self._send_addressed, rows) if are_addressed else [self._send_jobs(rows)]
         if changes := [*filter(is_schedule, claimed)]:
             rounds += self._send_changes(changes)
         return _Round(sum(one.registered for one in rounds), next((one.error for one in rounds if one.error), None))
 
-    def _send_signal(self, row: Claimed) -> _Round:
-        """Sends a signal after the earlier signals to its receiver. If one of those keeps waiting, so does this one."""
-        for earlier in self._claimed_before(row.id, {row.handler}):
-            if has_same_receiver(earlier, row) and (error := self._deliver_signal(earlier).error):
-                return self._settle([row], {row: error}, {})
-        return self._deliver_signal(row)
+    def _overtaken(self, claimed: Sequence[Claimed]) -> Iterator[Claimed]:
+        """Yields the rows of other claims that may concern the same job as a later claimed row, by id.
 
-    def _deliver_signal(self, row: Claimed) -> _Round:
+        That holds for two rows of a handler if one is a signal or a cancel, and the other is one too, or a job with a
+        name or a key. Rows that the cluster has not accepted are left out, or every round would repeat all of them.
+        """
+        last_ids = {row.handler: row.id for row in claimed if _names_a_job(row)}
+        if not last_ids:
+            return
+        last_action_ids = {row.handler: row.id for row in claimed if _is_action(row)}
+        own_ids = {row.id for row in claimed}
+        for row in self._claimed_before(max(last_ids.values()), {*last_ids}):
+            before_id = (last_ids if _is_action(row) else last_action_ids).get(row.handler, 0)
+            if row.id < before_id and row.id not in own_ids and row.error is None and _names_a_job(row):
+                yield row
+
+    def _send_addressed(self, row: Claimed) -> _Round:
+        """Sends a row after the earlier ones with its address. If one of those keeps waiting, so does this one."""
+        for earlier in self._claimed_before(row.id, {row.handler}):
+            if has_same_receiver(earlier, row) and (error := self._deliver(earlier).error):
+                return self._settle([row], {row: error}, {})
+        return self._deliver(row)
+
+    def _deliver(self, row: Claimed) -> _Round:
         try:
-            signal = signal_of(row)
-            earlier = () if signal.lookup.id else self._claimed_before(row.id, {row.handler})
-            error = self._send_jobs([one for one in earlier if creates_receiver(one, signal)]).error
-            if error is None:
-                BlockingRpc(self._client).run(signal.deliver)
-        except RaftschedError as refusal:
-            error = refusal
-        return self._settle([row], {row: error} if error else {}, {})
+            if (pinned := self._pinned(addressed_of(row))) is None:
+                return _Round(0, None)
+            BlockingRpc(self._client).run(pinned.deliver)
+        except RaftschedError as error:
+            return self._settle([row], {row: error}, {})
+        return self._settle([row], {}, {})
+
+    def _pinned(self, addressed: Addressed) -> Addressed | None:
+        """Returns the row with the id of its receiver, or None if another relay has finished it meanwhile."""
+        if addressed.request.id:
+            return addressed
+        row = addressed.row
+        earlier = self._claimed_before(row.id, {row.handler})
+        if error := self._send_jobs([one for one in earlier if addressed.follows(one, _order_key(one))]).error:
+            raise error
+        job_id = BlockingRpc(self._client).run(partial(find_job, row.handler, addressed.lookup))
+        job = self._table.pin(row, addressed.pinned_to(job_id))
+        return None if job is None else addressed_of(row._replace(job=job))
 
     def _send_jobs(self, claimed: Sequence[Claimed]) -> _Round:
         """Sends the claimed rows, each after the earlier rows of its job key. Raises the error of an outage."""
@@ -475,7 +506,7 @@ class Relay:
     def _set_aside(self, row: Claimed, error: str) -> None:
         self._store_error(partial(self._table.set_aside, row), error)
         content = (
-            "signal" if is_signal(row) else "cancel" if is_cancel(row) else "schedule" if is_schedule(row) else "job"
+            "signal" if is_signal(row) else "cancel" if _is_action(row) else "schedule" if is_schedule(row) else "job"
         )
         logger.error("row %d of the outbox, a %s for %s, is set aside: %s", row.id, content, row.handler, error)
 
@@ -493,6 +524,15 @@ class Relay:
 def _is_full(claimed: Sequence[Claimed]) -> bool:
     """Whether the rows have reached one of the limits of a round."""
     return len(claimed) == ROUND_ROWS or sum(len(row.job) for row in claimed) >= ROUND_BYTES
+
+
+def _is_action(row: Claimed) -> bool:
+    """Whether the row is a signal or a cancel."""
+    return is_addressed(row) or is_cancel(row)
+
+
+def _names_a_job(row: Claimed) -> bool:
+    return _is_action(row) or bool((job := stored_message(row.job)).name or job.key)
 
 
 def _keeps_waiting(error: RaftschedError) -> bool:

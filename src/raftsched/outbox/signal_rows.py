@@ -1,86 +1,154 @@
-"""Defines the outbox rows that hold a signal instead of a job. Only the Django app writes them.
+"""Defines the *addressed* outbox rows, whose receiver a relay must look up: signals, and cancels by a job's name.
 
-    job: _MARKER, the size of the next part u32, a GetJobRequest for the receiver, a SignalJobRequest without a receiver
+    job: a marker, the size of the lookup u32, the lookup, a SignalJobRequest
 
-Its `due_ms` is stored with DUE_OFFSET_MS added. SQL recognizes the row by the prefix of its request id.
+| Marker | Lookup | SignalJobRequest |
+|---|---|---|
+| _SIGNAL | a GetJobRequest | the signal |
+| _SIGNAL_BY_KEY | a CancelJobsByKeyRequest, for a dry run | the signal |
+| _CANCEL | a GetJobRequest | only an id |
+
+A name or a key passes on to later jobs. So a relay *pins* the row before it sends it: it stores the id that it has
+found in the SignalJobRequest, and every repeat goes to that job.
+
+`due_ms` is stored with DUE_OFFSET_MS added. SQL recognizes the row by the prefix of its request id.
 """
 
+import hashlib
 import struct
-from typing import Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from google.protobuf.message import DecodeError
 
+from raftsched.client.calls.create_together import ScopedKey
 from raftsched.client.errors import InvalidField
+from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.internal.stored_jobs import stored_message
-from raftsched.client.tasks.signals import OutgoingSignal, Signal
+from raftsched.client.messages.fields import checked_request_id
+from raftsched.client.tasks.cancels import CancelById, CancelByName, deliver_deferred
+from raftsched.client.tasks.signals import Lookup, OutgoingSignal, Signal
 from raftsched.inputs import validate
 from raftsched.model import errors as node_errors
-from raftsched.model.limits import SIGNAL_MAX_BYTES
+from raftsched.model.limits import JOB_KEY_MAX_LENGTH, NAME_MAX_LENGTH, SIGNAL_MAX_BYTES
 from raftsched.outbox.table import Claimed, now_ms, row_request_id
 from raftsched.v1 import child_pb2, job_pb2
 
+if TYPE_CHECKING:
+    from raftsched.client.async_client import Client
+
 REQUEST_ID_PREFIX = "raftsched.signal/"
 DUE_OFFSET_MS = 1 << 52
-# No protobuf message begins with this byte, whose wire type does not exist.
-_MARKER = b"\x0f"
+# No protobuf message begins with these bytes, whose wire type does not exist.
+_SIGNAL, _SIGNAL_BY_KEY, _CANCEL = b"\x0f", b"\x2f", b"\x37"
 _HEAD = struct.Struct(">cI")
 
 
-def check_signal(outgoing: OutgoingSignal) -> None:
+class Addressed(NamedTuple):
+    """A decoded row. `request.id` is 0 until the row is pinned."""
+
+    row: Claimed
+    lookup: Lookup
+    request: child_pb2.SignalJobRequest
+
+    async def deliver(self, client: "Client") -> None:
+        """Sends a pinned row."""
+        if is_signal(self.row):
+            await ClientRpc(client).signal(self.request, self.row.request_id)
+        else:
+            await deliver_deferred(CancelById(self.row.handler, self.request.id), client)
+
+    def pinned_to(self, job_id: int) -> bytes:
+        """Returns the pinned row's `job`. Protobuf merges a field that is appended to a message."""
+        return self.row.job + child_pb2.SignalJobRequest(id=job_id).SerializeToString()
+
+    def follows(self, earlier: Claimed, key: ScopedKey | None) -> bool:
+        """Whether an earlier job or cancel, which has this job key, decides what the lookup finds."""
+        if isinstance(lookup := self.lookup, job_pb2.CancelJobsByKeyRequest):
+            return key == (lookup.namespace or "default", lookup.handler, lookup.key)
+        if lookup.HasField("name"):
+            job = stored_message(earlier.job)
+            return lookup.name == job_pb2.JobName(namespace=job.namespace, name=job.name)
+        return lookup.created_by.request_id == earlier.request_id
+
+
+def check_signal(signal: OutgoingSignal | Signal) -> None:
     """Raises InvalidField for a name or value that the cluster would refuse after the commit."""
-    if (size := len(outgoing.request.value)) > SIGNAL_MAX_BYTES:
+    if (size := len(signal.request.value)) > SIGNAL_MAX_BYTES:
         raise InvalidField(f"has {size:,} bytes; at most {SIGNAL_MAX_BYTES:,} are allowed", field="value")
     try:
-        validate.check_signal_name(outgoing.request.signal)
+        validate.check_signal_name(signal.request.signal)
+    except node_errors.InvalidField as error:
+        raise InvalidField(error.message, field=error.field) from None
+
+
+def check_lookup(lookup: Lookup) -> None:
+    """Raises InvalidField for a name or a key that no job can have."""
+    try:
+        if isinstance(lookup, job_pb2.CancelJobsByKeyRequest):
+            validate.check_text(lookup.key, JOB_KEY_MAX_LENGTH, "key")
+        else:
+            validate.check_text(lookup.name.name, NAME_MAX_LENGTH, "job")
     except node_errors.InvalidField as error:
         raise InvalidField(error.message, field=error.field) from None
 
 
 def signal_row(outgoing: OutgoingSignal) -> dict[str, Any]:
-    """Returns the column values of the signal's row. Raises InvalidField."""
-    check_signal(outgoing)
+    """Returns the column values for a signal whose job may have no id yet. Raises InvalidField."""
     # A handle that a step has stored has no specs. If it has no job id either, `addressed` raises NotSentYet.
-    if isinstance(receiver := outgoing.receiver, tuple) and receiver[0].specs:
-        send, position = receiver
-        lookup = job_pb2.GetJobRequest()
-        lookup.created_by.namespace = send.specs[position].namespace
-        lookup.created_by.request_id = row_request_id(send.request_id, position, len(send.specs))
-    else:
-        lookup = outgoing.addressed().lookup
+    if not (isinstance(receiver := outgoing.receiver, tuple) and receiver[0].specs):
+        return addressed_row(outgoing.addressed())
+    send, position = receiver
+    lookup = job_pb2.GetJobRequest()
+    lookup.created_by.namespace = send.specs[position].namespace
+    lookup.created_by.request_id = row_request_id(send.request_id, position, len(send.specs))
+    return addressed_row(Signal(outgoing.handler, lookup, outgoing.request))
+
+
+def addressed_row(one: Signal | CancelByName, request_id: str | None = None) -> dict[str, Any]:
+    """Returns the column values of the row. Raises InvalidField."""
+    check_lookup(one.lookup)
+    marker, request = _CANCEL, b""
+    if isinstance(one, Signal):
+        check_signal(one)
+        marker = _SIGNAL if isinstance(one.lookup, job_pb2.GetJobRequest) else _SIGNAL_BY_KEY
+        request = one.request.SerializeToString()
+    job = _HEAD.pack(marker, one.lookup.ByteSize()) + one.lookup.SerializeToString() + request
+    return columns_of(one.handler, job, request_id)
+
+
+def columns_of(handler: str, job: bytes, request_id: str | None) -> dict[str, Any]:
+    """Returns the column values for any signal or cancel. A given request id is hashed, to fit behind the prefix."""
+    unique = hashlib.sha256(request_id.encode()).hexdigest()[:32] if request_id else checked_request_id(None)
     return {
-        "request_id": REQUEST_ID_PREFIX + outgoing.request_id,
-        "handler": outgoing.handler,
-        "job": _HEAD.pack(_MARKER, lookup.ByteSize())
-        + lookup.SerializeToString()
-        + outgoing.request.SerializeToString(),
+        "request_id": REQUEST_ID_PREFIX + unique,
+        "handler": handler,
+        "job": job,
         "written_ms": now_ms(),
         "due_ms": DUE_OFFSET_MS,
     }
 
 
+def is_addressed(row: Claimed) -> bool:
+    return row.job.startswith((_SIGNAL, _SIGNAL_BY_KEY, _CANCEL))
+
+
 def is_signal(row: Claimed) -> bool:
-    return row.job.startswith(_MARKER)
+    return row.job.startswith((_SIGNAL, _SIGNAL_BY_KEY))
 
 
-def signal_of(row: Claimed) -> Signal:
+def addressed_of(row: Claimed) -> Addressed:
     """Raises InvalidField for a damaged row."""
     try:
-        end = _HEAD.size + _HEAD.unpack_from(row.job)[1]
-        lookup = job_pb2.GetJobRequest.FromString(row.job[_HEAD.size : end])
-        return Signal(row.handler, lookup, child_pb2.SignalJobRequest.FromString(row.job[end:]))
+        marker, size_bytes = _HEAD.unpack_from(row.job)
+        kind = job_pb2.CancelJobsByKeyRequest if marker == _SIGNAL_BY_KEY else job_pb2.GetJobRequest
+        end = _HEAD.size + size_bytes
+        request = child_pb2.SignalJobRequest.FromString(row.job[end:])
+        return Addressed(row, kind.FromString(row.job[_HEAD.size : end]), request)
     except (struct.error, DecodeError):
-        raise InvalidField("these bytes are not a signal", field="job") from None
+        raise InvalidField("these bytes are not a signal or a cancel", field="job") from None
 
 
-def has_same_receiver(row: Claimed, signal: Claimed) -> bool:
-    """Whether the row is a signal too, and names its job in the same way. Tolerates damaged rows."""
-    end = _HEAD.size + int.from_bytes(signal.job[len(_MARKER) : _HEAD.size])
-    return row.job.startswith(signal.job[:end])
-
-
-def creates_receiver(row: Claimed, signal: Signal) -> bool:
-    """Whether the row has the job that the signal is for."""
-    if signal.lookup.HasField("name"):
-        job = stored_message(row.job)
-        return signal.lookup.name == job_pb2.JobName(namespace=job.namespace, name=job.name)
-    return signal.lookup.created_by.request_id == row.request_id
+def has_same_receiver(row: Claimed, addressed: Claimed) -> bool:
+    """Whether the row is addressed too, and names its job in the same way. Tolerates damaged rows."""
+    end = _HEAD.size + int.from_bytes(addressed.job[1 : _HEAD.size])
+    return is_addressed(row) and row.job[1:end] == addressed.job[1:end]

@@ -14,21 +14,21 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raftsched.client.errors import InvalidField
+from raftsched.client.messages.fields import checked_request_id
 from raftsched.client.sync import SyncClient
+from raftsched.client.tasks.cancels import Cancel
 from raftsched.client.tasks.named_schedules import OutgoingSchedule
+from raftsched.client.tasks.signals import Signal
 from raftsched.client.tasks.task import TaskCall
 from raftsched.client.types.values import JobSpec
 from raftsched.common.installation import needing_extra
 from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
 from raftsched.outbox import mysql
+from raftsched.outbox.cancel_rows import cancel_row
+from raftsched.outbox.due_offsets import DUE_OFFSETS_MS
 from raftsched.outbox.relay import Relay
-from raftsched.outbox.schedule_rows import (
-    DUE_OFFSET_MS,
-    EARLIER_DUE_OFFSET_MS,
-    REQUEST_ID_PREFIX,
-    REQUEST_ID_SUFFIX,
-    schedule_rows,
-)
+from raftsched.outbox.schedule_rows import DUE_OFFSET_MS, REQUEST_ID_PREFIX, schedule_rows
+from raftsched.outbox.signal_rows import addressed_row
 from raftsched.outbox.table import (
     CLAIM_LENGTH,
     HANDLER_LENGTH,
@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, AsyncSession
 
 T = TypeVar("T")
-Addable = JobSpec | TaskCall[Any] | OutgoingSchedule
+Addable = JobSpec | TaskCall[Any] | Signal | Cancel | OutgoingSchedule
 
 # This length makes MySQL use a MEDIUMBLOB. Its plain BLOB is smaller than the largest payload.
 _JOB_BYTES = 2**24 - 1
@@ -88,7 +88,8 @@ class Outbox:
     ) -> None:
         """Writes the jobs in the session's transaction.
 
-        It also takes the results of `NamedSchedule.prepare`, `Task.prepare_unschedule` and their like.
+        It also takes the results of `Task.prepare_signal` and `Task.prepare_cancel`, which arrive in order with the
+        jobs, and those of `NamedSchedule.prepare`, `Task.prepare_unschedule` and their like.
 
         With a `request_id`, a transaction that the application repeats creates no duplicate job. It overrides the
         ids that `Task.using` has set. Raises InvalidField for an invalid job, and for a session in which the job could
@@ -166,16 +167,17 @@ class Outbox:
         changes = [job for job in jobs if isinstance(job, OutgoingSchedule)]
         # The jobs that share a request id are one send. Each is stored under its position in `jobs`.
         sends = defaultdict[str | None, dict[int, JobSpec]](dict)
+        rows: dict[int, dict[str, Any]] = {}
         for position, job in enumerate(jobs):
             if isinstance(job, TaskCall):
                 sends[job.request_id if request_id is None else request_id][position] = job.spec
+            elif isinstance(job, Signal | Cancel):
+                own_id = None if request_id is None else f"{checked_request_id(request_id)}#{position}"
+                rows[position] = addressed_row(job, own_id) if isinstance(job, Signal) else cancel_row(job, own_id)
             elif not isinstance(job, OutgoingSchedule):
                 sends[request_id][position] = job
-        rows = {
-            position: row
-            for shared_id, specs in sends.items()
-            for position, row in zip(specs, new_rows([*specs.values()], self._namespace, shared_id), strict=True)
-        }
+        for shared_id, specs in sends.items():
+            rows.update(zip(specs, new_rows([*specs.values()], self._namespace, shared_id), strict=True))
         return [*(rows[position] for position in sorted(rows)), *schedule_rows(changes, request_id)]
 
 
@@ -266,6 +268,11 @@ class _Rows:
         fitting = ids_that_fit(self._sizes(rows.order_by(row.id).limit(limit)))
         return [Claimed(*found) for found in self._read(rows.order_by(row.id).limit(len(fitting)))] if fitting else []
 
+    def pin(self, row: Claimed, job: bytes) -> bytes | None:
+        is_row, stored = self._is_among([row]), self._columns.job
+        self._write(self._table.update().where(is_row, sql.func.length(stored) == len(row.job)).values(job=job))
+        return next((found for (found,) in self._read(sql.select(stored).where(is_row))), None)
+
     def delete(self, rows: Sequence[Claimed]) -> None:
         def delete(connection: sql.Connection) -> None:
             if connection.dialect.name in mysql.NAMES:
@@ -313,15 +320,12 @@ class _Rows:
         """Does nothing, because the engine's pool manages the connections."""
 
     def _due_at(self, time_ms: int) -> sql.ColumnElement[int]:
-        """Returns the value of `due_ms` for a row that is due at this time. A schedule's has an offset."""
-        offsets_ms = 0, DUE_OFFSET_MS, EARLIER_DUE_OFFSET_MS
-        plain, change, earlier = (sql.literal(time_ms + offset_ms, sql.BigInteger()) for offset_ms in offsets_ms)
-        like = self._columns.request_id.like
-        return sql.case(
-            (like(f"{REQUEST_ID_PREFIX}%{REQUEST_ID_SUFFIX}"), change),
-            (like(f"{REQUEST_ID_PREFIX}%"), earlier),
-            else_=plain,
+        """Returns the value of `due_ms` for a row that is due at this time."""
+        offsets = (
+            (self._columns.request_id.like(f"{prefix}%{suffix}"), sql.literal(time_ms + offset_ms, sql.BigInteger()))
+            for prefix, suffix, offset_ms in DUE_OFFSETS_MS
         )
+        return sql.case(*offsets, else_=sql.literal(time_ms, sql.BigInteger()))
 
     def _is_among(self, rows: Sequence[Claimed]) -> sql.ColumnElement[bool]:
         ids, request_ids = [row.id for row in rows], [row.request_id for row in rows]

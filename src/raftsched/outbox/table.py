@@ -108,6 +108,13 @@ class Table(Protocol):
         It returns fewer if they are large; see `ids_that_fit`.
         """
 
+    def pin(self, row: Claimed, job: bytes) -> bytes | None:
+        """Stores a longer `job`, unless another relay has done so first; see signal_rows.py.
+
+        Returns the `job` that the row has afterwards, or None if the row is gone. It must match the request id too,
+        like `delete`.
+        """
+
     def delete(self, rows: Sequence[Claimed]) -> None:
         """Deletes the rows.
 

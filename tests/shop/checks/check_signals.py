@@ -2,6 +2,7 @@
 
 import contextlib
 from collections.abc import Iterator
+from unittest import mock
 
 import pytest
 from asgiref.sync import async_to_sync
@@ -127,6 +128,17 @@ class ThroughTheOutbox(Signals, TransactionTestCase):
         checkout.using(job_name="cart").send(1)
         with self.assertLogs("raftsched", "ERROR"):
             assert not self.paid()
+
+    def test_a_dead_relays_repeat_does_not_reach_a_later_job_of_its_name(self):
+        at_once.using(job_name="cart").send(1)
+        checkout.signal("cart", "paid")
+        with mock.patch.object((relay := outbox.relay())._table, "delete"):
+            relay.hand_over()
+        self.cluster.run_until_idle()
+        at_once.using(job_name="cart").send(2)
+        outbox.all_rows().update(due_ms=outbox.due_at(0))
+        assert self.paid() == [(1, None)]
+        assert not outbox.all_rows().exists()
 
     def test_a_signal_finds_the_job_into_which_its_send_was_merged(self):
         checkout.using(key="cart").send(1)

@@ -5,6 +5,7 @@ import sqlalchemy as sql
 from sqlalchemy.orm import Session
 
 from raftsched.client import InvalidField, JobSpec
+from tests.unit.outbox import signal_cases
 from tests.unit.outbox import sqlalchemy_cases as cases
 from tests.unit.outbox.sqlalchemy_cases import count_rows, outbox
 
@@ -13,7 +14,11 @@ class TestRelay(cases.RelayCases):
     pass
 
 
-class TestSessions(cases.SessionCases, cases.TransactionCases):
+class TestSessions(cases.SessionCases, cases.TransactionCases, signal_cases.RoleCases):
+    pass
+
+
+class TestSignals(signal_cases.SignalCases):
     pass
 
 

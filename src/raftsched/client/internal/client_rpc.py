@@ -65,9 +65,9 @@ class ClientRpc(Generic[Part_co]):
         """Creates a job, together with concurrent ones. The job in the response may have nothing but its id."""
         return await self._client._create(request, id_only=True)
 
-    async def signal(self, request: "child_pb2.SignalJobRequest") -> bool:
+    async def signal(self, request: "child_pb2.SignalJobRequest", request_id: str | None = None) -> bool:
         """Sends a signal, and returns False if the receiver had it already."""
-        request.request_id = self.request_id(None)
+        request.request_id = self.request_id(request_id)
         try:
             response = await self.mutate(lambda stubs: stubs.children.SignalJob, request)
         except SignalConflict:
@@ -75,7 +75,7 @@ class ClientRpc(Generic[Part_co]):
                 raise
             # The SDK of the previous release may have sent the same value, and writes no trailers.
             request.value = bare
-            return await self.signal(request)
+            return await self.signal(request, request_id and f"{request_id}/bare")
         return not response.existed
 
     async def change_key(self, method: Method[Sent, Response], request: Sent) -> Response:

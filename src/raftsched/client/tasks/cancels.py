@@ -89,6 +89,17 @@ class CancelById:
         return await job_of_task(client, self.handler, self.job_id)
 
 
+@dataclass(frozen=True, slots=True)
+class CancelByName:
+    """A cancel for an outbox, whose relay looks the name up and then sends a CancelById."""
+
+    handler: str
+    lookup: job_pb2.GetJobRequest
+
+
+Cancel = CancelByKey | CancelById | CancelByName
+
+
 async def deliver_deferred(cancel: CancelByKey | CancelById, client: "Client") -> None:
     """Delivers a cancel whose caller has gone on. A job may always finish first, so that is only logged."""
     try:

@@ -9,11 +9,34 @@ from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages import removed
 from raftsched.client.messages.fields import build, checked_request_id
 from raftsched.client.messages.names import key_fields
+from raftsched.client.tasks.cancels import CancelByKey
 from raftsched.client.tasks.sending import NotSentYet, Origin, Outgoing
 from raftsched.v1 import child_pb2, job_pb2
 
 if TYPE_CHECKING:
     from raftsched.client.async_client import Client
+
+# Finds a job. A job key is looked up by the dry run of its cancel.
+Lookup = job_pb2.GetJobRequest | job_pb2.CancelJobsByKeyRequest
+
+
+async def find_job(handler: str, lookup: Lookup, client: "Client") -> int:
+    """Returns the id of the handler's job; of a key's two jobs, the newer one. Raises JobNotFound."""
+    if isinstance(lookup, job_pb2.CancelJobsByKeyRequest):
+        if job_ids := await CancelByKey(lookup).rehearse(client):
+            return max(job_ids)
+        raise JobNotFound(f"The task {handler} has no unfinished job with the key {lookup.key!r}.")
+    request = job_pb2.GetJobRequest(read=job_pb2.ReadOptions(linearizable=True))
+    request.MergeFrom(lookup)
+    try:
+        job: job_pb2.Job = (await ClientRpc(client).call(lambda stubs: stubs.jobs.GetJob, request)).job
+    except JobNotFound as error:
+        if not (removed.has_succeeded(error) and removed.is_of_handler(error, handler)):
+            raise
+        return int(error.metadata["job_id"])
+    if job.handler != handler:
+        raise JobNotFound(f"The task {handler} has no job {job.id}.", metadata={"job_id": str(job.id)})
+    return job.id
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,22 +44,12 @@ class Signal:
     """`lookup` finds the receiver, which must be a job of `handler`. `request` has the signal's name and value."""
 
     handler: str
-    lookup: job_pb2.GetJobRequest
+    lookup: Lookup
     request: child_pb2.SignalJobRequest
 
     async def deliver(self, client: "Client") -> bool:
         """Returns and raises like `Client.signal`."""
-        lookup = job_pb2.GetJobRequest(read=job_pb2.ReadOptions(linearizable=True))
-        lookup.MergeFrom(self.lookup)
-        try:
-            job = (await ClientRpc(client).call(lambda stubs: stubs.jobs.GetJob, lookup)).job
-        except JobNotFound as error:
-            if not (removed.has_succeeded(error) and removed.is_of_handler(error, self.handler)):
-                raise
-            job = job_pb2.Job(id=int(error.metadata["job_id"]), handler=self.handler)
-        if job.handler != self.handler:
-            raise JobNotFound(f"The task {self.handler} has no job {job.id}.", metadata={"job_id": str(job.id)})
-        request = child_pb2.SignalJobRequest(id=job.id)
+        request = child_pb2.SignalJobRequest(id=await find_job(self.handler, self.lookup, client))
         request.MergeFrom(self.request)
         return await ClientRpc(client).signal(request)
 

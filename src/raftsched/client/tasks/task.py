@@ -17,9 +17,10 @@ from raftsched.client.messages import convert
 from raftsched.client.messages.convert_schedules import upstream_keys
 from raftsched.client.messages.default_retry import default_source
 from raftsched.client.messages.fields import build, checked_request_id, require
+from raftsched.client.messages.names import key_fields
 from raftsched.client.messages.task_payloads import known_tasks
 from raftsched.client.tasks.body import Body
-from raftsched.client.tasks.cancels import CancelById, CancelByKey, OutgoingCancel
+from raftsched.client.tasks.cancels import Cancel, CancelById, CancelByKey, CancelByName, OutgoingCancel
 from raftsched.client.tasks.limits import TaskLimits
 from raftsched.client.tasks.own_jobs import OneTasksClient, job_of_task
 from raftsched.client.tasks.sending import NotSentYet, Origin, Outgoing, Sender
@@ -29,7 +30,7 @@ from raftsched.client.tasks.settings import (
     TaskSettings,
     require_known,
 )
-from raftsched.client.tasks.signals import OutgoingSignal, SignalSender
+from raftsched.client.tasks.signals import Lookup, OutgoingSignal, Signal, SignalSender
 from raftsched.client.tasks.slow_waits import SlowWait
 from raftsched.client.tasks.task_schedules import TaskDefaults, TaskSchedules, Templates
 from raftsched.client.types.progress import Progress
@@ -179,7 +180,7 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
         After `using(tenant=...)`, it spares the jobs of other tenants.
 
         In a Django transaction, the cancel waits for the commit like a send, and returns the jobs that the key has now.
-        Otherwise it acts at once, so it does not reach a send that waits in an outbox.
+        Otherwise it acts at once, so it does not reach a send that waits in an outbox; see `prepare_cancel`.
         """
         return self._cancel(key).submit(self._sender)
 
@@ -187,12 +188,31 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
         """The awaitable form of `cancel`."""
         return await self._cancel(key).asubmit(self._sender)
 
+    def prepare_cancel(self, *, job: int | str | None = None, key: str | None = None) -> Cancel:
+        """Returns a cancel for SQLAlchemy's `Outbox.add`, and sends nothing. Raises InvalidField.
+
+        Give either `job`, the id or name of one of this task's jobs, or a job `key` as in `cancel`.
+        """
+        if isinstance(lookup := self._lookup(job, key), job_pb2.CancelJobsByKeyRequest):
+            return CancelByKey(lookup)
+        return CancelById(self.name, lookup.id) if lookup.id else CancelByName(self.name, lookup)
+
+    def _lookup(self, job: int | str | None, key: str | None) -> Lookup:
+        if job and key is None:
+            return build(job_pb2.GetJobRequest, **key_fields(job, self._origin.namespace))
+        if key and job is None:
+            return self._by_key(key)
+        raise InvalidField("give either a job's id or name as job, or its job key as key", field="job")
+
     def _cancel(self, key: str) -> OutgoingCancel:
+        return OutgoingCancel(self._origin, CancelByKey(self._by_key(key)))
+
+    def _by_key(self, key: str) -> job_pb2.CancelJobsByKeyRequest:
         fields = {"namespace": self._origin.namespace, "handler": self.name, "request_id": self._request_id}
         # The task's own tenant is only a default, which the job's send may have overridden.
         if "tenant" in self._own_settings:
             fields["tenant"] = self._settings["tenant"]
-        return OutgoingCancel(self._origin, CancelByKey(build(job_pb2.CancelJobsByKeyRequest, key=key, **fields)))
+        return build(job_pb2.CancelJobsByKeyRequest, key=key, **fields)
 
     def signal(self, job: int | str, name: str, value: Any = None) -> bool:
         """Sends a signal to this task's job with that id or name; see `Client.signal`.
@@ -204,6 +224,16 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
     async def asignal(self, job: int | str, name: str, value: Any = None) -> bool:
         """The awaitable form of `signal`."""
         return await self._asignal(OutgoingSignal(self._origin, self.name, job, signal_request(name, value)))
+
+    def prepare_signal(
+        self, name: str, value: Any = None, *, job: int | str | None = None, key: str | None = None
+    ) -> Signal:
+        """Returns a signal for SQLAlchemy's `Outbox.add`, and sends nothing. Raises InvalidField.
+
+        Give either `job`, the id or name of one of this task's jobs, or a job `key`. If the key has two unfinished jobs
+        when the signal arrives, the newer one gets it.
+        """
+        return Signal(self.name, self._lookup(job, key), signal_request(name, value))
 
     def _signal(self, signal: OutgoingSignal) -> bool:
         sender = signal.origin.sender if self._sender is None else self._sender

@@ -1,0 +1,207 @@
+"""The tests of signals and cancels in SQLAlchemy's outbox that hold on every database. Test modules subclass them."""
+
+import contextlib
+from unittest import mock
+
+import pytest
+from sqlalchemy.orm import Session
+
+from raftsched.client import App, InvalidField, JobState, PermissionDenied, Role, SyncClient, current_context
+from raftsched.outbox import Backlog
+from raftsched.outbox.relay import ROUND_ROWS
+from raftsched.testing import LocalCluster
+from tests.shop.roles import ClusterWithRoles
+from tests.unit.outbox.contract import Killed, later
+from tests.unit.outbox.sqlalchemy_cases import WithDatabase, count_rows, outbox
+
+app = App()
+answers: list[tuple[int, str]] = []
+NAMED, KEYED = {"job": "order"}, {"key": "order"}
+
+
+@app.task
+def checkout(order: int) -> None:
+    answers.append((order, current_context().wait_any("approved", "declined")[0]))
+
+
+@app.task
+def inbox(count: int) -> None:
+    answers.append((count, current_context().wait(signal="mail")))
+    current_context().continue_as_new(inbox.prepare(count + 1))
+
+
+def order(number, address, **settings):
+    return checkout.using(job_name=address.get("job"), key=address.get("key"), **settings).prepare(number)
+
+
+class RoleCases(WithDatabase):
+    def test_a_signal_and_a_cancel_wait_for_an_order_that_the_relay_may_not_send(self):
+        cluster = self.enterContext(ClusterWithRoles(app))
+        token = cluster.client.create_token("fast", Role.EDITOR, namespace="default", queues=["fast"]).token
+        for address in (NAMED, KEYED):
+            signal, cancel = checkout.prepare_signal("approved", **address), checkout.prepare_cancel(**address)
+            self.write(order(1, address, delay=60), signal, cancel)
+        with SyncClient(token=token) as client, pytest.raises(PermissionDenied):
+            outbox.relay(self.engine, client).hand_over()
+        with SyncClient(token=cluster.tokens.editor) as client, later(minutes=1):
+            assert outbox.relay(self.engine, client).hand_over() == 6
+        assert [job.state for job in cluster.jobs()] == [JobState.CANCELLED] * 2
+
+
+class SignalCases(WithDatabase):
+    def setUp(self):
+        super().setUp()
+        answers.clear()
+        self.cluster = self.enterContext(LocalCluster(app))
+
+    def relay(self):
+        return outbox.relay(self.engine, app.client)
+
+    def answers(self):
+        """Sends all rows, also those that a dead relay has claimed, and runs the jobs."""
+        with later(minutes=1):
+            self.relay().hand_over()
+        self.cluster.run_until_idle()
+        assert self.relay().backlog() == Backlog(0, None, 0)
+        return sorted(answers)
+
+    def states(self):
+        return [job.state for job in self.cluster.jobs()]
+
+    def die_before_deleting(self):
+        relay = self.relay()
+        with mock.patch.object(relay._table, "delete", side_effect=Killed), contextlib.suppress(Killed):
+            relay.hand_over()
+
+    def test_an_approval_follows_its_order_in_the_same_or_a_later_transaction(self):
+        for number, address in enumerate(({"job": "a"}, {"key": "a"})):
+            self.write(order(number, address), checkout.prepare_signal("approved", **address))
+        for number, address in enumerate(({"job": "b"}, {"key": "b"}), 2):
+            self.write(order(number, address))
+            self.write(checkout.prepare_signal("approved", **address))
+        assert self.answers() == [(number, "approved") for number in range(4)]
+
+    def test_an_approval_follows_an_order_of_an_earlier_round(self):
+        others = [checkout.using(delay=3_600).prepare(0)] * ROUND_ROWS
+        self.write(order(1, KEYED), *others, checkout.prepare_signal("approved", **KEYED))
+        assert self.answers() == [(1, "approved")]
+
+    def test_a_rollback_sends_nothing(self):
+        self.write(order(1, NAMED))
+        with Session(self.engine) as session:
+            outbox.add(session, checkout.prepare_signal("declined", **NAMED), checkout.prepare_cancel(**NAMED))
+            session.rollback()
+            outbox.add(session, checkout.prepare_signal("approved", **NAMED))
+            session.commit()
+        assert self.answers() == [(1, "approved")]
+
+    def test_a_cancel_ends_the_job_before_it_and_spares_the_job_after_it(self):
+        for first, address in ((1, NAMED), (3, KEYED)):
+            cancel, signal = checkout.prepare_cancel(**address), checkout.prepare_signal("approved", **address)
+            self.write(order(first, address), cancel, order(first + 1, address), signal)
+        assert self.answers() == [(2, "approved"), (4, "approved")]
+        assert self.states() == [JobState.CANCELLED, JobState.SUCCEEDED] * 2
+
+    def test_a_job_may_be_named_by_its_id(self):
+        first, second = (checkout.send(number).job_id for number in (1, 2))
+        self.write(checkout.prepare_cancel(job=first), checkout.prepare_signal("approved", job=second))
+        assert (self.answers(), self.states()) == ([(2, "approved")], [JobState.CANCELLED, JobState.SUCCEEDED])
+
+    def test_the_newer_job_of_a_key_gets_the_signal(self):
+        self.write(order(1, KEYED))
+        assert not self.answers()
+        self.write(order(2, KEYED), checkout.prepare_signal("approved", **KEYED))
+        assert not self.answers()
+        checkout.signal(self.cluster.jobs()[0].id, "declined")
+        assert self.answers() == [(1, "declined"), (2, "approved")]
+
+    def test_no_row_overtakes_one_that_another_relay_has_claimed(self):
+        for number, address in enumerate((NAMED, KEYED)):
+            for row in (order(number, address), checkout.prepare_signal("declined", **address)):
+                self.write(row)
+                self.relay()._claim()
+            self.write(checkout.prepare_signal("approved", **address))
+            assert self.relay().hand_over() == 3
+        assert self.answers() == [(0, "declined"), (1, "declined")]
+
+    def test_a_signal_does_not_overtake_a_cancel_that_names_the_job_in_another_way(self):
+        job_id = checkout.using(key="order").send(1).job_id
+        self.write(checkout.prepare_cancel(**KEYED))
+        self.relay()._claim()
+        self.write(checkout.prepare_signal("approved", job=job_id))
+        with self.assertLogs("raftsched", "ERROR"):
+            self.relay().hand_over()
+        assert self.states() == [JobState.CANCELLED]
+
+    def test_a_send_does_not_overtake_the_approval_of_the_arguments_that_it_replaces(self):
+        checkout.using(key="order").send(1)
+        self.write(checkout.prepare_signal("approved", **KEYED))
+        self.relay()._claim()
+        self.write(order(2, KEYED))
+        self.relay().hand_over()
+        assert not self.answers()
+
+    def test_a_dead_relays_repeat_spares_the_next_job_of_the_name_or_key(self):
+        for number, (address, is_cancel) in enumerate((one, does) for one in (NAMED, KEYED) for does in (False, True)):
+            send = checkout.using(job_name=address.get("job"), key=address.get("key")).send
+            send(number)
+            self.write(
+                checkout.prepare_cancel(**address) if is_cancel else checkout.prepare_signal("approved", **address)
+            )
+            self.die_before_deleting()
+            self.cluster.run_until_idle()
+            successor = send(9)
+            assert (9, "approved") not in self.answers()
+            assert successor.state() is not JobState.CANCELLED
+            successor.cancel()
+        assert sorted(answers) == [(0, "approved"), (2, "approved")]
+
+    def test_a_slow_relay_spares_the_next_job_of_the_name(self):
+        checkout.using(job_name="order").send(1)
+        self.write(checkout.prepare_signal("approved", **NAMED))
+        claimed = (slow := self.relay())._claim()
+        assert self.answers() == [(1, "approved")]
+        checkout.using(job_name="order").send(2)
+        slow._send(claimed)
+        assert self.answers() == [(1, "approved")]
+
+    def test_a_repeat_does_not_signal_the_next_round_of_a_loop(self):
+        inbox.using(job_name="ada").send(1)
+        mail = inbox.prepare_signal("mail", "hello", job="ada")
+        self.write(mail, request_id="mail-1")
+        self.die_before_deleting()
+        self.cluster.run_until_idle()
+        self.write(mail, request_id="mail-1")
+        assert self.answers() == [(1, "hello")]
+        for _ in range(2):
+            self.write(mail)
+            self.answers()
+        assert answers == [(1, "hello"), (2, "hello"), (3, "hello")]
+
+    def test_a_repeated_transaction_with_a_request_id_does_not_cancel_a_later_job_of_the_key(self):
+        for row in (None, order(1, KEYED), None):
+            self.write(row or checkout.prepare_cancel(**KEYED), request_id=None if row else "x" * 200)
+        self.write(checkout.prepare_signal("approved", **KEYED))
+        assert self.answers() == [(1, "approved")]
+
+    def test_a_signal_without_a_job_is_set_aside(self):
+        inbox.using(job_name="order").send(1)
+        self.write(*(checkout.prepare_signal("approved", **address) for address in (NAMED, KEYED)))
+        with self.assertLogs("raftsched", "ERROR"):
+            assert self.relay().hand_over() == 0
+        assert [row.error.partition(":")[0] for row in self.relay().set_aside()] == ["JobNotFound"] * 2
+
+    def test_bad_input_is_refused_before_anything_is_written(self):
+        for field, prepare in (
+            ("job", lambda: checkout.prepare_signal("order", "approved")),
+            ("job", lambda: checkout.prepare_cancel(job="a", key="a")),
+            ("job", lambda: checkout.prepare_cancel(key="")),
+            ("job", lambda: checkout.prepare_cancel(job="x" * 201)),
+            ("key", lambda: checkout.prepare_cancel(key="x" * 201)),
+            ("key", lambda: checkout.prepare_signal("approved", key=7)),
+            ("signal", lambda: checkout.prepare_signal("", **NAMED)),
+            ("value", lambda: checkout.prepare_signal("approved", bytes(100_000), **NAMED)),
+        ):
+            with pytest.raises(InvalidField, match=f"^{field}: "):
+                self.write(order(1, NAMED), prepare())
+        assert count_rows(self.engine) == 0
