@@ -482,10 +482,12 @@ class Context:
 
     def _family(self) -> "Family":
         """Returns this run's Family, creating it if needed. Concurrent threads get the same object."""
+        if self.family is not None:
+            return self.family
         # The import is lazy because it loads the code of tasks, which a plain client does not need.
         from raftsched.client.attempt.family import Family
 
-        return self.family or vars(self).setdefault(
+        family: Family = vars(self).setdefault(
             "family",
             Family(
                 Run(
@@ -502,6 +504,7 @@ class Context:
                 stopped=partial(_stop_of, weakref.ref(self)),
             ),
         )
+        return family
 
     def refuse_if_suspended(self) -> None:
         """Internal to the SDK: precedes a send or a `dedup` block. Raises Suspended if the run is over."""

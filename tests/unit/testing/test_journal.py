@@ -324,7 +324,7 @@ def test_a_chain_sends_no_remembered_call(flow: Flow, on_request: list[Any]) -> 
     methods: list[str] = []
     on_request.append(methods.append)
     assert flow.start(parent).state == "SUCCEEDED"
-    each = {"GetJournal": 1, "Claim": 1, "Complete": 1, "SpawnChildren": 2, "CheckWait": 2, "ListChildren": 1}
+    each = {"GetJournal": 1, "Claim": 1, "Complete": 1, "SpawnChildren": 1, "CheckWait": 2, "ListChildren": 1}
     assert Counter(methods) == {method: 5 * count for method, count in each.items()}
 
 

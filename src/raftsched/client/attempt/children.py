@@ -32,9 +32,9 @@ class Children(Generic[R_co]):
         self._execution_id: int = run.lease["execution_id"]
         self._spawn = spawn
         self._count = count
-        self._cancel_call = Identity(CANCEL, key)
+        self._key = key
         # All the children, if the journal has them. They have then succeeded.
-        self._succeeded = results if len(results) == count else None
+        self._succeeded = results[:] if len(results) == count else None
 
     def __len__(self) -> int:
         return self._count
@@ -127,9 +127,9 @@ class Children(Generic[R_co]):
         await run.admit(calls)
         refuse_in_step("cancel")
         run.failures.begin_call()
-        if await run.look_up(calls, self._cancel_call) is None:
+        if await run.look_up(calls, call := Identity(CANCEL, self._key)) is None:
             await run.ask(calls, child_pb2.CancelChildrenRequest(**run.lease, spawn=self._spawn))
-            run.recorded(self._cancel_call)
+            run.recorded(call)
 
     async def _list(self, calls: Calls, **fields: Any) -> AsyncGenerator[child_pb2.Child, None]:
         if self._succeeded is not None:

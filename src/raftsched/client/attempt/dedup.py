@@ -30,6 +30,7 @@ ClientCall = Callable[["Client"], Coroutine[Any, Any, T]]
 # An execution that finds its key claimed is snoozed for this long, because the other attempt may finish soon.
 _BUSY_DELAY = timedelta(seconds=5)
 _TIMEOUT_S = 30.0
+_END = object()
 
 
 class KeyBusy(Snooze):
@@ -124,9 +125,8 @@ class BlockingCalls:
         raise RuntimeError("a blocking call must not suspend")
 
     def iterate(self, items: AsyncIterator[T]) -> Iterator[T]:
-        with contextlib.suppress(StopAsyncIteration):
-            while True:
-                yield self.wait(anext(items))
+        while (item := self.wait(anext(items, _END))) is not _END:
+            yield cast(T, item)
 
 
 class Dedup:

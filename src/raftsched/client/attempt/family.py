@@ -6,6 +6,7 @@ from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable
 from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
+from types import GeneratorType
 from typing import Any, NoReturn
 
 from raftsched.client.attempt.children import Children
@@ -13,7 +14,7 @@ from raftsched.client.attempt.dedup import Calls
 from raftsched.client.errors import ChildFailed, InvalidField, NoResult, RaftschedError, WaitTimeout, permanent
 from raftsched.client.flows import sleeps, timeouts
 from raftsched.client.flows.journal import CLEANUP, PATCH, SLEEP_SIGNAL, SPAWN, WAIT, Identity, is_sleep_signal
-from raftsched.client.flows.operations import refuse_in_step
+from raftsched.client.flows.operations import Operation, refuse_in_step
 from raftsched.client.flows.run import Run, check_name, checking
 from raftsched.client.flows.steps import Steps
 from raftsched.client.messages.batches import Batcher
@@ -30,6 +31,8 @@ from raftsched.v1.child_pb2 import JournalEntry
 # The limits of one SpawnChildrenRequest; see child.proto.
 PAGE_JOBS = 1_000
 _PAGE_BYTES = 1024 * 1024
+# The concrete classes come first, because they are checked several times as fast.
+_ITERABLES = (list, GeneratorType, Iterable, AsyncIterable)
 
 
 class Family:
@@ -59,8 +62,8 @@ class Family:
         self._through_spawn = 0
         # `_through_spawn` at the last wait that saw all its children end.
         self._after_spawn = 0
-        # The number of waits that got an outcome, by their identity without its `repeat`.
-        self._waits: Counter[Identity] = Counter()
+        # The number of waits that got an outcome, by the fields of their identity that follow `repeat`.
+        self._waits: dict[tuple[int, bool, tuple[str, ...]], int] = {}
         self._patches: dict[str, bool] = {}
         # The number of calls of `on_cancel`, by name.
         self._cleanups: Counter[str] = Counter()
@@ -69,34 +72,42 @@ class Family:
     async def spawn(self, calls: Calls, jobs: Iterable[Any] | AsyncIterable[Any], key: str) -> Children[Any]:
         run = self.run
         with checking():
-            if not isinstance(jobs, Iterable | AsyncIterable):
+            if not isinstance(jobs, _ITERABLES):
                 raise InvalidField("must be an iterable; put a single call in a list", field="jobs")
-            page_of = partial(build, child_pb2.SpawnChildrenRequest, **run.lease, key=key, upload=next(self._uploads))
-            probe = page_of()
+            if not isinstance(key, str):
+                key = build(child_pb2.SpawnChildrenRequest, key=key).key
         await run.admit(calls)
         with run.operation("spawn", key) as operation:
-            if (entry := await run.look_up(calls, call := Identity(SPAWN, probe.key))) is None:
-                probe.concurrent = operation.is_concurrent
-                response: child_pb2.SpawnChildrenResponse = await run.ask(calls, probe)
-                if not response.spawn:
-                    offset = 0
-                    async for page, is_last in self._pages(self._each(jobs, probe.key)):
-                        request = page_of(offset=offset, last=is_last)
-                        request.concurrent = operation.is_concurrent
-                        request.jobs.extend(page.jobs)
-                        with counted_from(offset):
-                            response = await run.ask(calls, request)
-                        offset += len(page.jobs)
+            if (entry := await run.look_up(calls, call := Identity(SPAWN, key))) is None:
+                entry = await self._upload(calls, jobs, key, operation)
                 run.recorded(call)
-                entry = JournalEntry(spawn=response.spawn)
-                entry.children.total = response.count
             children: Children[Any] = Children(
-                run, spawn=entry.spawn, count=entry.children.total, key=probe.key, results=entry.results
+                run, spawn=entry.spawn, count=entry.children.total, key=key, results=entry.results
             )
             with run.lock:
                 self._spawns[entry.spawn] = children
                 self._through_spawn = max(self._through_spawn, entry.spawn)
         return children
+
+    async def _upload(
+        self, calls: Calls, jobs: Iterable[Any] | AsyncIterable[Any], key: str, operation: Operation
+    ) -> JournalEntry:
+        """Returns the spawn's entry. It enters a generator only if the cluster lacks the spawn."""
+        run = self.run
+        page_of = partial(build, child_pb2.SpawnChildrenRequest, **run.lease, key=key, upload=next(self._uploads))
+        with checking():
+            probe = page_of(concurrent=operation.is_concurrent)
+        # Reading a list has no effect, and the cluster ignores the pages of a spawn that it has.
+        response = child_pb2.SpawnChildrenResponse() if type(jobs) is list else await run.ask(calls, probe)
+        if not response.spawn:
+            offset = 0
+            async for page, is_last in self._pages(self._each(jobs, key)):
+                request = page_of(offset=offset, last=is_last, concurrent=operation.is_concurrent)
+                request.jobs.extend(page.jobs)
+                with counted_from(offset):
+                    response = await run.ask(calls, request)
+                offset += len(page.jobs)
+        return JournalEntry(spawn=response.spawn, children=job_pb2.ChildCounts(total=response.count))
 
     async def wait(
         self,
@@ -109,10 +120,14 @@ class Family:
     ) -> Any:
         if signal == "":
             raise permanent(InvalidField("must not be empty; leave it out to wait for children", field="signal"))
-        with checking():
-            if kind is not object and not signal:
-                raise InvalidField("is the type of a signal's value, so it needs `signal`", field="kind")
-            codec = None if kind is object else result_codec(kind, f"the wait for the signal {signal!r}")
+        if signal and not isinstance(signal, str):
+            raise permanent(InvalidField("must be a string; wait_any takes several names", field="signal"))
+        codec = None
+        if kind is not object:
+            with checking():
+                if not signal:
+                    raise InvalidField("is the type of a signal's value, so it needs `signal`", field="kind")
+                codec = result_codec(kind, f"the wait for the signal {signal!r}")
         entry = await self._wait(calls, limit, fail_fast, (signal,) if signal else ())
         if not allow_failures and entry.outcome == child_pb2.JOURNAL_OUTCOME_FAILED:
             error = await self._first_failure(calls, entry)
@@ -204,47 +219,35 @@ class Family:
     ) -> JournalEntry:
         """Returns the entry of a wait that is over. Raises Suspended or WaitTimeout."""
         run = self.run
+        if any(map(is_sleep_signal, signals)):
+            raise permanent(InvalidField(f"{SLEEP_SIGNAL} is reserved for sleeps; choose another name", field="signal"))
         await run.admit(calls)
         await run.order.catch_up(calls)
         with run.operation("wait"):
-            request = self._wait_request(limit, fail_fast, signals)
-            first = Identity(WAIT, through_spawn=request.through_spawn, fail_fast=request.fail_fast, signals=signals)
-            request.repeat = self._waits[first]
-            call = first._replace(repeat=request.repeat)
-            entry = await run.look_up(calls, call) or await self._check_wait(calls, request, signals)
-            self._waits[first] += 1
+            awaited = 0 if signals else self._through_spawn, bool(fail_fast), signals
+            call = Identity(WAIT, "", repeat := self._waits.get(awaited, 0), *awaited)
+            entry = await run.look_up(calls, call) or await self._check_wait(calls, call, limit)
+            self._waits[awaited] = repeat + 1
             counts = entry.children
             if entry.outcome == child_pb2.JOURNAL_OUTCOME_TIMED_OUT:
-                awaited = _named(signals) or f"{counts.unfinished:,} of {counts.total:,} children"
-                error = permanent(WaitTimeout(f"The wait for {awaited} has timed out."))
+                what = _named(signals) or f"{counts.unfinished:,} of {counts.total:,} children"
+                error = permanent(WaitTimeout(f"The wait for {what} has timed out."))
                 run.failures.add_timeout(error, call, is_remembered=entry.handled)
                 raise error
             run.failures.supersede(call)
             if not signals and not counts.unfinished:
-                self._after_spawn = request.through_spawn
+                self._after_spawn = call.through_spawn
             return entry
 
-    def _wait_request(
-        self, limit: timedelta | float | None, fail_fast: bool, signals: tuple[str, ...]
-    ) -> child_pb2.CheckWaitRequest:
+    async def _check_wait(self, calls: Calls, call: Identity, limit: timedelta | float | None) -> JournalEntry:
+        signal, *others = (signals := call.signals) or ("",)
         with checking():
-            if any(map(is_sleep_signal, signals)):
-                raise InvalidField(f"{SLEEP_SIGNAL} is reserved for sleeps; choose another name", field="signal")
-            signal, *others = signals or ("",)
-            request = build(
-                child_pb2.CheckWaitRequest, **self.run.lease, fail_fast=fail_fast, signal=signal, other_signals=others
-            )
+            request = build(child_pb2.CheckWaitRequest, **self.run.lease, signal=signal, other_signals=others)
             if limit is not None:
                 # A negative timeout is valid: a handler may compute it from a deadline that has passed by a later run.
                 set_duration(request.timeout, 0 if _is_negative(limit) else limit, "timeout")
-        if not signals:
-            request.after_spawn, request.through_spawn = self._after_spawn, self._through_spawn
-        request.strict = True
-        return request
-
-    async def _check_wait(
-        self, calls: Calls, request: child_pb2.CheckWaitRequest, signals: tuple[str, ...]
-    ) -> JournalEntry:
+        request.after_spawn, request.through_spawn = 0 if signals else self._after_spawn, call.through_spawn
+        request.fail_fast, request.repeat, request.strict = call.fail_fast, call.repeat, True
         response: child_pb2.CheckWaitResponse = await self.run.ask(calls, request)
         if response.HasField("entry"):
             self.run.recorded(Identity.of(response.entry))

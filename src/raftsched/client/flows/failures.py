@@ -40,7 +40,8 @@ class Failures:
 
     def begin_call(self) -> None:
         self.calls += 1
-        self._caught.update(id(one.error) for one in self._sources(sys.exception()))
+        if self._raised:
+            self._caught.update(id(one.error) for one in self._sources(sys.exception()))
 
     def add_step(
         self,
@@ -66,7 +67,8 @@ class Failures:
 
     def supersede(self, call: Identity) -> None:
         """Notes that a step has succeeded, or that a wait has ended in time."""
-        self._latest.pop(str(call), None)
+        if self._latest:
+            self._latest.pop(str(call), None)
 
     def unhandled(self, error: BaseException) -> tuple[set[str], set[int]]:
         """Returns the steps and spawns to name if the handler ends with this error."""

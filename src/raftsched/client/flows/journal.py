@@ -1,7 +1,8 @@
 """Compares the calls of one run with the journal of the earlier runs (rules J6 to J8). It does no I/O."""
 
 from collections.abc import Callable, Sequence
-from itertools import takewhile
+from functools import cached_property
+from itertools import filterfalse, takewhile
 from typing import NamedTuple, Self
 
 from raftsched.v1 import child_pb2
@@ -65,33 +66,50 @@ class Journal:
     """The entries that a run found at its start, and which of them it has reached. An entry's position is its index."""
 
     def __init__(self, entries: Sequence[JournalEntry] = ()) -> None:
-        self._entries = entries
-        self._positions = {Identity.of(entry): position for position, entry in enumerate(entries)}
+        self.entries = entries
+        # The keys equal the entries' identities. Plain tuples are built several times as fast.
+        self._positions: dict[tuple[object, ...], int] = {}
+        self._patches: list[int] = []
+        # The entries of the calls that ran beside others.
+        self.concurrent: list[JournalEntry] = []
+        for position, entry in enumerate(entries):
+            if (kind := entry.type) == WAIT:
+                self._positions[kind, "", entry.repeat, entry.through_spawn, entry.fail_fast, (*entry.signals[:],)] = (
+                    position
+                )
+            else:
+                self._positions[kind, entry.name, entry.repeat, 0, False, ()] = position
+            if kind == PATCH:
+                self._patches.append(position)
+            if entry.concurrent:
+                self.concurrent.append(entry)
         # The reached positions, and the highest of them. `len(entries)` stands for all entries that this run has added.
         self._reached: set[int] = set()
         self._furthest = -1
-        # The positions of the required entries, last first. Invariant: the one at the list's end is unreached.
-        self._required = [position for position in reversed(range(len(entries))) if self._is_required(position)]
-        # The positions of the entries that a run with the same path will reach.
-        self._path = [position for position, entry in enumerate(entries) if not _may_be_skipped(entry)]
-        # The position of the first step that is unsettled, and whose function may therefore run again.
-        self._first_open = next(
-            (position for position, entry in enumerate(entries) if entry.type == STEP and not is_settled(entry)),
-            len(entries),
-        )
+        # Invariant: no entry before this position is both required and unreached.
+        self._checked = 0
         # Once `unknown_patch` has found none, it never will.
-        self._knows_patches = False
+        self._knows_patches = not self._patches
+
+    @cached_property
+    def _path(self) -> list[int]:
+        """The positions of the entries that a run with the same path will reach."""
+        return [position for position, entry in enumerate(self.entries) if not _may_be_skipped(entry)]
+
+    @cached_property
+    def _first_open(self) -> int:
+        """The position of the first step that is unsettled, and whose function may therefore run again."""
+        unsettled = (at for at, entry in enumerate(self.entries) if entry.type == STEP and not is_settled(entry))
+        return next(unsettled, len(self.entries))
 
     def find(self, call: Identity) -> JournalEntry | None:
         position = self._positions.get(call)
-        return None if position is None else self._entries[position]
+        return None if position is None else self.entries[position]
 
     def reach(self, call: Identity) -> None:
-        position = self._position(call)
-        self._reached.add(position)
-        self._furthest = max(self._furthest, position)
-        while self._required and (self._required[-1] in self._reached or not self._is_required(self._required[-1])):
-            self._required.pop()
+        self._reached.add(position := self._positions.get(call, len(self.entries)))
+        if position > self._furthest:
+            self._furthest = position
 
     def is_in_settled_call(self, entry: JournalEntry) -> bool:
         """Whether the entry is a nested, handled failure, and all steps that may have called it are settled."""
@@ -99,14 +117,14 @@ class Journal:
 
     def has_entries_ahead(self, *, is_concurrent: bool) -> bool:
         """Whether an earlier run got further than this run has so far. A step in progress may reach any entry."""
-        positions = range(len(self._entries)) if is_concurrent else self._path
+        positions = range(len(self.entries)) if is_concurrent else self._path
         return bool(positions) and self._furthest < positions[-1]
 
     def unknown_patch(self, is_recent: Callable[[JournalEntry], bool]) -> JournalEntry | None:
         """Returns a recent, unreached patch, unless the run has shown that it takes the patch's branch anyway."""
         has_calls = has_missed = False
         for position in () if self._knows_patches else reversed(self._path):
-            entry, is_missed = self._entries[position], position not in self._reached
+            entry, is_missed = self.entries[position], position not in self._reached
             if entry.type != PATCH:
                 has_calls, has_missed = True, has_missed or is_missed
             elif is_missed and is_recent(entry) and (has_missed or not has_calls):
@@ -116,34 +134,43 @@ class Journal:
 
     def missed_before(self, call: Identity) -> JournalEntry | None:
         """Returns the entry that the run should have reached before it sends this call, if there is one."""
-        if self._required and self._required[-1] < self._position(call):
-            return self._entries[self._required[-1]]
-        return None
+        return self._first_missed(self._position(call))
 
     def missed_at_return(self) -> JournalEntry | None:
         """Returns the entry that the run should have reached before it returns, if there is one."""
-        if self._required:
-            return self._entries[self._required[-1]]
-        for entry in (self._entries[position] for position in self._path if position not in self._reached):
+        if (missed := self._first_missed(len(self.entries))) is not None:
+            return missed
+        for entry in (self.entries[position] for position in self._path if position not in self._reached):
             if entry.type != PATCH and entry.outcome == child_pb2.JOURNAL_OUTCOME_DONE:
                 return entry
-        backwards = [position for position, entry in enumerate(self._entries) if entry.type != PATCH][::-1]
-        if not backwards or len(self._entries) in self._reached:
+        backwards = [position for position, entry in enumerate(self.entries) if entry.type != PATCH][::-1]
+        if not backwards or len(self.entries) in self._reached:
             return None
-        sufficient = [backwards[0], *takewhile(lambda position: self._entries[position].concurrent, backwards)]
-        return self._entries[backwards[0]] if self._reached.isdisjoint(sufficient) else None
+        sufficient = [backwards[0], *takewhile(lambda position: self.entries[position].concurrent, backwards)]
+        return self.entries[backwards[0]] if self._reached.isdisjoint(sufficient) else None
 
     def patches_passed_over(self, call: Identity | None) -> list[JournalEntry]:
         """Returns the unreached patches before this call. None stands for the handler's return."""
-        before = self._entries if call is None else self._entries[: self._position(call)]
-        return [entry for position, entry in enumerate(before) if entry.type == PATCH and position not in self._reached]
+        end = len(self.entries) if call is None else self._position(call)
+        return [
+            self.entries[position] for position in self._patches if position < end and position not in self._reached
+        ]
+
+    def _first_missed(self, end: int) -> JournalEntry | None:
+        """Returns the first required, unreached entry before this position."""
+        for position in filterfalse(self._reached.__contains__, range(self._checked, end)):
+            if self._is_required(position):
+                self._checked = position
+                return self.entries[position]
+        self._checked = max(self._checked, end)
+        return None
 
     def _is_required(self, position: int) -> bool:
-        entry, before = self._entries[position], position - 1
+        entry, before = self.entries[position], position - 1
         # Older code must not take the old branch once a step of the new one has begun.
-        follows_missed_patch = position > 0 and self._entries[before].type == PATCH and before not in self._reached
+        follows_missed_patch = position > 0 and self.entries[before].type == PATCH and before not in self._reached
         is_optional_step = entry.type == STEP and not (is_settled(entry) or follows_missed_patch)
         return not (entry.type == PATCH or entry.concurrent or is_optional_step)
 
     def _position(self, call: Identity) -> int:
-        return self._positions.get(call, len(self._entries))
+        return self._positions.get(call, len(self.entries))

@@ -17,6 +17,7 @@ from raftsched.client.outcomes import PermanentError
 in_step: ContextVar[bool] = ContextVar("raftsched_in_step", default=False)
 # The idempotency key of the step that is running; empty outside of one, and for a step that has the run's key (J16).
 step_key: ContextVar[str] = ContextVar("raftsched_step_key", default="")
+# The step whose function, or the spawn whose iterable, is running.
 in_operation: "ContextVar[Operation | None]" = ContextVar("raftsched_in_operation", default=None)
 
 
@@ -26,8 +27,6 @@ class Operation:
 
     kind: str
     name: str | None
-    # The step whose function, or the spawn whose iterable, has called it.
-    outer: "Operation | None" = field(default_factory=in_operation.get)
     # Whether another operation has been in progress at the same time.
     is_concurrent: bool = False
     # For a step: whether its claim was sent, and whether it has failed and only its error remains to be recorded.
@@ -49,10 +48,6 @@ class Operation:
     waiters: list[Future[None]] = field(default_factory=list)
     loop: asyncio.AbstractEventLoop | None = field(default_factory=asyncio._get_running_loop)
     task: "asyncio.Task[Any] | None" = field(default_factory=current_task)
-
-    @property
-    def is_nested(self) -> bool:
-        return self.outer is not None
 
     @property
     def can_end(self) -> bool:
@@ -88,32 +83,30 @@ class Operations:
         finally:
             _wake(self.entries.pop(caller))
 
-    @contextmanager
-    def performing(self, kind: str, name: str | None, on_begin: Callable[[], None]) -> Iterator[Operation]:
-        """Keeps a wait apart from other operations, and reserves the key or name. One that raises may be repeated."""
-        operation = Operation(kind, name)
-        with self.lock:
-            self._add(operation)
-            on_begin()
-        outside = in_operation.set(operation)
-        try:
-            yield operation
-        except BaseException:
-            self.used.discard((kind, name))
-            raise
-        finally:
-            with self.lock:
-                self.running.remove(operation)
-                self.ended, self.ended_s = self.ended + 1, time.monotonic()
-            self._wake_waiters(operation)
-            in_operation.reset(outside)
+    def begin(self, operation: Operation) -> None:
+        """Call it under the lock."""
+        operation.is_concurrent = self.reserve(operation.kind, operation.name)
+        self.running.add(operation)
 
-    def _add(self, operation: Operation) -> None:
-        kind, name = operation.kind, operation.name
+    def end(self, operation: Operation, *, has_raised: bool) -> None:
+        with self.lock:
+            if has_raised:
+                # The handler may repeat the call.
+                self.used.discard((operation.kind, operation.name))
+            self.running.remove(operation)
+            self.ended, self.ended_s = self.ended + 1, time.monotonic()
+            waiters, operation.waiters = operation.waiters, []
+        _wake(waiters)
+
+    def reserve(self, kind: str, name: str | None) -> bool:
+        """Keeps a wait apart from other calls, and takes the key or name. Returns whether the call is concurrent.
+
+        Call it under the lock.
+        """
         if kind != "step":
             refuse_in_step(kind)
         # Any one of the others will do: if there are several, all are concurrent already, and none is a wait.
-        other = next(iter(self.running), None)
+        other = next(iter(self.running)) if self.running else None
         if other is not None and "wait" in (kind, other.kind):
             raise PermanentError("a wait cannot run beside another wait, spawn or step: call them in turn")
         if name is not None and (kind, name) in self.used:
@@ -122,13 +115,11 @@ class Operations:
                 f"this run already has a {kind} with the {word} {name!r}. Only the first {kind} for a {word} takes"
                 f" effect, so give each its own {word}, such as f'page-{{number}}'"
             )
-        if other is not None:
-            other.is_concurrent = operation.is_concurrent = True
-        elif kind == "step" and self.entries:
-            # A later run may begin the waiting step first.
-            operation.is_concurrent = True
         self.used.add((kind, name))
-        self.running.add(operation)
+        if other is not None:
+            other.is_concurrent = True
+        # A later run may begin a waiting step first.
+        return other is not None or (kind == "step" and bool(self.entries))
 
     def begin_pause_if_alone(self, operation: Operation) -> bool:
         """Holds other calls back until `idle`, unless the step is concurrent. Returns whether it does."""
@@ -140,7 +131,8 @@ class Operations:
         """Notes that a step has no try and no pause in progress, so that no other call waits for it."""
         with self.lock:
             operation.has_begun = operation.has_failed = operation.is_pausing = False
-        self._wake_waiters(operation)
+            waiters, operation.waiters = operation.waiters, []
+        _wake(waiters)
 
     def find(self, is_wanted: Callable[[Operation], bool]) -> Operation | None:
         with self.lock:
@@ -148,7 +140,7 @@ class Operations:
 
     async def wait_for(self, calls: Calls, is_awaited: Callable[[Operation], bool]) -> None:
         """Waits until no such operation is in progress."""
-        while True:
+        while self.running:
             with self.lock:
                 if (operation := next(filter(is_awaited, self.running), None)) is None:
                     return
@@ -158,10 +150,22 @@ class Operations:
             else:
                 await asyncio.wrap_future(ended)
 
-    def _wake_waiters(self, operation: Operation) -> None:
-        with self.lock:
-            waiters, operation.waiters = operation.waiters, []
-        _wake(waiters)
+
+class Performing:
+    """Encloses an operation that has begun. It is no generator, because a wake enters one for each spawn and wait."""
+
+    __slots__ = ("_operation", "_operations", "_outside")
+
+    def __init__(self, operations: Operations, operation: Operation) -> None:
+        self._operations, self._operation = operations, operation
+
+    def __enter__(self) -> Operation:
+        self._outside = in_operation.set(self._operation)
+        return self._operation
+
+    def __exit__(self, kind: type[BaseException] | None, *_error: object) -> None:
+        self._operations.end(self._operation, has_raised=kind is not None)
+        in_operation.reset(self._outside)
 
 
 def _wake(waiters: list[Future[None]]) -> None:

@@ -14,7 +14,7 @@ from concurrent import futures
 from dataclasses import dataclass, field
 
 from raftsched.client.attempt.dedup import BlockingCalls, Calls
-from raftsched.client.flows.journal import STEP, Identity, is_settled
+from raftsched.client.flows.journal import STEP, Identity, Journal, is_settled
 from raftsched.client.flows.step_errors import stored_pause_ms
 from raftsched.v1.child_pb2 import JournalEntry
 
@@ -49,18 +49,18 @@ class Order:
     Invariant: the first turn of `_queue` is due, and is not over.
     """
 
-    def __init__(self, entries: Sequence[JournalEntry] = ()) -> None:
+    def __init__(self, journal: Journal) -> None:
         # The number of outcomes that were handed over within the last `_REACTION_ITERATIONS`.
         self._recent = 0
         self._lock = threading.Lock()
-        self._highest = max((entry.end_order for entry in entries), default=0)
+        self._highest = max((entry.end_order for entry in journal.concurrent), default=0)
         # The remembered turns whose steps this run has not called.
         self._uncalled: dict[Identity, Turn] = {}
         # The other turns that are not over, with a future for their end.
         self._called: dict[Turn, futures.Future[None]] = {}
         ended_ms = 0
-        for entry in _in_order(entries):
-            active_ms = max(ended_ms, entries[max(entry.position - 1, 0)].start_time.ToMilliseconds())
+        for entry in _in_order(journal.concurrent):
+            active_ms = max(ended_ms, journal.entries[max(entry.position - 1, 0)].start_time.ToMilliseconds())
             idle_s = min(max(entry.start_time.ToMilliseconds() - active_ms, 0) / 1000, _LONGEST_IDLE_S)
             self._uncalled[Identity.of(entry)] = Turn(patience_s=_PATIENCE_S + idle_s, is_remembered=True)
             ended_ms = _end_ms(entry)
@@ -76,6 +76,11 @@ class Order:
     def awaits_calls(self) -> bool:
         """Whether the journal has outcomes of steps that this run has yet to call."""
         return bool(self._uncalled)
+
+    @property
+    def has_outcomes(self) -> bool:
+        """Whether a step has an outcome that the handler has yet to get."""
+        return bool(self._called)
 
     def new_turn(self) -> Turn:
         """Queues an outcome that is about to be stored. The caller must `end` the turn."""
@@ -116,7 +121,7 @@ class Order:
 
     async def catch_up(self, calls: Calls, *, only_remembered: bool = False) -> None:
         """Waits for the outcomes that are known, but not handed over. It precedes a call that ran beside no step."""
-        while True:
+        while self._called:
             with self._lock:
                 ends = (
                     end for turn, end in reversed(self._called.items()) if turn.is_remembered or not only_remembered
@@ -144,12 +149,12 @@ class Order:
             self._queue[0].is_due.set_result(None)
 
 
-def _in_order(entries: Sequence[JournalEntry]) -> list[JournalEntry]:
+def _in_order(concurrent: Sequence[JournalEntry]) -> list[JournalEntry]:
     """Returns the outcomes of concurrent steps that the handler gets from the journal. Not all may have a number."""
     outcomes = [
         one
-        for one in entries
-        if one.type == STEP and one.concurrent and not one.nested and is_settled(one)
+        for one in concurrent
+        if one.type == STEP and not one.nested and is_settled(one)
         if stored_pause_ms(one.error) is None
     ]
     numbered = sorted((one for one in outcomes if one.end_order), key=lambda one: one.end_order)

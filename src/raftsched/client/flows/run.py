@@ -7,8 +7,6 @@ the handler's own iterables and functions always run in the handler's thread or 
 import logging
 import threading
 import time
-from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn
 
@@ -23,13 +21,14 @@ from raftsched.client.errors import (
     PermissionDenied,
     RaftschedError,
     is_refusal,
+    permanent,
 )
 from raftsched.client.flows import transactions
 from raftsched.client.flows.awaiters import gathers_of
 from raftsched.client.flows.branches import current_task
 from raftsched.client.flows.failures import Failures
 from raftsched.client.flows.journal import CANCEL, CLEANUP, SPAWN, STEP, WAIT, Identity, Journal, is_settled
-from raftsched.client.flows.operations import Operation, Operations, in_operation, in_step, step_key
+from raftsched.client.flows.operations import Operation, Operations, Performing, in_operation, in_step, step_key
 from raftsched.client.flows.ordering import Order
 from raftsched.client.flows.siblings import Siblings
 from raftsched.client.internal.client_rpc import ClientRpc
@@ -72,7 +71,6 @@ class Run:
         # By key, the errors that the iterables of spawns have raised. The journal lacks them, so a later run would not
         # take the branch that catches one. Any new call but that spawn therefore ends the run with the error.
         self.spawn_errors: dict[str, Exception] = {}
-        self.order = Order()
         # The outcome that `end` has fixed, and the exception that the handler gets for it.
         self.ending: BaseException | None = None
         self._refusal: BaseException | None = None
@@ -84,6 +82,7 @@ class Run:
         # Guards the fields below.
         self.lock = threading.Lock()
         self.journal = Journal()
+        self.order = Order(self.journal)
         self.operations = Operations(self.lock)
         self.siblings = Siblings(self.operations)
         # The threads without the handler's context variables that have got a step's key.
@@ -95,11 +94,12 @@ class Run:
         entries: list[JournalEntry] = []
         while True:
             page: child_pb2.GetJournalResponse = await self.ask(self.calls, request)
-            entries += page.entries
+            entries += page.entries[:]
             if not page.next_page_token:
                 break
             request.page_token = page.next_page_token
-        self.journal, self.order = Journal(entries), Order(entries)
+        self.journal = Journal(entries)
+        self.order = Order(self.journal)
 
     def end(self, ending: BaseException, refusal: BaseException | None = None) -> NoReturn:
         """Fixes the run's outcome, unless it has one. Raises that outcome, or `refusal` in its place."""
@@ -154,6 +154,11 @@ class Run:
         )
         self.end(PermanentError(text))
 
+    @property
+    def may_delay_calls(self) -> bool:
+        """Whether a new call may have to wait for another step."""
+        return bool(self.operations.running or self.siblings.has_new_error or self.order.has_outcomes)
+
     async def admit(self, calls: Calls) -> None:
         """Begins any call of the handler. Raises if the run has ended."""
         if isinstance(calls, BlockingCalls):
@@ -162,7 +167,8 @@ class Run:
                 # It may have read the key for this call, and not for the step that was running.
                 self._end_for_unknown_key()
         # After a timeout around `asyncio.gather`, the handler continues before all steps have recorded their errors.
-        await self.operations.wait_for(calls, lambda operation: operation.has_failed or operation.is_pausing)
+        if self.operations.running:
+            await self.operations.wait_for(calls, lambda operation: operation.has_failed or operation.is_pausing)
         if self.siblings.has_new_error and not (in_step.get() or self.is_closed):
             await self.siblings.end(calls)
         self.refuse_if_ended()
@@ -206,17 +212,29 @@ class Run:
         await self.operations.wait_for(calls, lambda other: other.has_begun and other.can_end)
         self.snooze(delay_s, reason)
 
-    def operation(self, kind: str, name: str | None = None) -> AbstractContextManager[Operation]:
-        return self.operations.performing(kind, name, self.failures.begin_call)
+    def operation(self, kind: str, name: str | None = None) -> Performing:
+        """Begins a step, spawn or wait, which lasts for the `with` block that must follow."""
+        operation = Operation(kind, name)
+        with self.lock:
+            self.operations.begin(operation)
+            self.failures.begin_call()
+        return Performing(self.operations, operation)
+
+    def pass_step(self, call: Identity) -> None:
+        """Goes past a step that has succeeded alone. It neither waits nor has a turn, so it needs no operation."""
+        with self.lock:
+            self.operations.reserve("step", call.name)
+            self.failures.begin_call()
+            self.journal.reach(call)
 
     async def look_up(self, _calls: Calls, call: Identity) -> JournalEntry | None:
         """Returns the call's entry if that is settled (J1). Otherwise checks that the call may be sent (J6)."""
         with self.lock:
-            entry, missed = self.journal.find(call), self.journal.missed_before(call)
-            if entry is not None:
+            if (entry := self.journal.find(call)) is not None:
                 self.journal.reach(call)
                 if is_settled(entry):
                     return entry
+            missed = self.journal.missed_before(call)
         if entry is None and self.siblings.is_caller_too_late():
             text = f"{call} would overtake the calls that the handler has made since `gather` raised a step's error"
             logger.warning("a branch has ended: %s", text)
@@ -374,19 +392,19 @@ def _is_recent(patch: JournalEntry) -> bool:
 
 def check_name(name: str) -> None:
     """Checks the name of a step or a patch."""
-    with checking():
-        if not isinstance(name, str) or not 0 < len(name) <= _MAX_NAME_LENGTH:
-            raise InvalidField(f"must be a string of 1 to {_MAX_NAME_LENGTH} characters", field="name")
+    if not isinstance(name, str) or not 0 < len(name) <= _MAX_NAME_LENGTH:
+        raise permanent(InvalidField(f"must be a string of 1 to {_MAX_NAME_LENGTH} characters", field="name"))
 
 
-@contextmanager
-def checking() -> Iterator[None]:
+class checking:
     """Makes an invalid argument fail the execution permanently, as the cluster's refusals do."""
-    try:
-        yield
-    except InvalidField as error:
-        error.permanent = True
-        raise
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        if isinstance(error, InvalidField):
+            error.permanent = True
 
 
 def sending(request: Message) -> ClientCall[Any]:

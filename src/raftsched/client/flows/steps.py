@@ -22,7 +22,7 @@ from raftsched.client.attempt.draining import Draining
 from raftsched.client.flows import sleeps, timeouts, transactions
 from raftsched.client.flows.idle_runs import IdleWatch
 from raftsched.client.flows.journal import STEP, Identity
-from raftsched.client.flows.operations import Operation, in_step, step_key
+from raftsched.client.flows.operations import Operation, in_operation, in_step, step_key
 from raftsched.client.flows.ordering import Turn
 from raftsched.client.flows.run import Run, check_name, checking
 from raftsched.client.flows.step_errors import (
@@ -35,7 +35,7 @@ from raftsched.client.flows.step_errors import (
 )
 from raftsched.client.flows.step_retries import StepPolicy
 from raftsched.client.flows.unclaimed import UnclaimedSteps
-from raftsched.client.flows.values import StepCodec
+from raftsched.client.flows.values import StepCodec, StepCodecs
 from raftsched.client.messages.failure_reports import PlainFailure, Report, report_of
 from raftsched.client.messages.fields import build
 from raftsched.client.messages.lease_block import LeaseBlock
@@ -51,6 +51,7 @@ logger = logging.getLogger(__name__)
 _CANCEL_ITERATIONS = 20
 # How often a pause in place looks whether the handler has ended or was stopped.
 _STOP_CHECK_S = 0.1
+_DONE = child_pb2.JOURNAL_OUTCOME_DONE
 _MS = timedelta(milliseconds=1)
 
 
@@ -74,6 +75,7 @@ class Steps:
         self.namespace = namespace
         self.idempotency_key = idempotency_key
         self.stopped = stopped
+        self._codecs = StepCodecs(max_bytes=MAX_STEP_RESULT_BYTES)
         self.idle_watch = IdleWatch(run)
         self.unclaimed = UnclaimedSteps(run, idempotency_key)
         # In a handler's process, nothing would claim a step that takes long.
@@ -95,29 +97,35 @@ class Steps:
 
     async def call(self, calls: Calls, name: str, function: "partial[Any]", policy: StepPolicy | None = None) -> Any:
         check_name(name)
-        with checking():
-            codec = StepCodec(function.func, max_bytes=MAX_STEP_RESULT_BYTES)
-        with self.run.operations.entering():
-            await self._enter(calls, name)
-        with self.run.operation("step", name) as operation:
-            await self.run.wait_for_pauses(calls)
-            if operation.is_nested:
-                text = (
-                    f"a handler cannot call the step {name!r} inside another step or a spawn, because a later"
-                    " run could skip it unnoticed: call it from the handler itself"
-                )
-                self.run.end(PlainFailure(text, permanent=True))
-            stored = await _Step(self, calls, name, operation, policy).result(function, codec)
-        self.run.failures.supersede(Identity(STEP, name))
+        run, codec, call = self.run, self._codecs.of(function.func), Identity(STEP, name, self.repeats.get(name, 0))
+        first = run.journal.find(call)
+        if run.may_delay_calls:
+            with run.operations.entering():
+                await self._enter(calls, call, first)
+        else:
+            await run.admit(calls)
+        if in_operation.get() is not None:
+            text = (
+                f"a handler cannot call the step {name!r} inside another step or a spawn, because a later"
+                " run could skip it unnoticed: call it from the handler itself"
+            )
+            run.end(PlainFailure(text, permanent=True))
+        if first is not None and first.outcome == _DONE and not first.concurrent:
+            run.pass_step(call)
+            stored = first.value
+        else:
+            with run.operation("step", name) as operation:
+                await run.wait_for_pauses(calls)
+                stored = await _Step(self, calls, name, operation, policy).result(function, codec)
+        run.failures.supersede(call)
         try:
             # The first run decodes the stored value too, so that every run continues with an equal one.
             return codec.decode(bytes(stored))
         except Exception as error:  # noqa: BLE001 - the type's own validators may raise anything
             self.run.end_unreadable(f"the result of the step {name!r}", error)
 
-    async def _enter(self, calls: Calls, name: str) -> None:
-        """Waits until the step may begin."""
-        first = self.run.journal.find(call := Identity(STEP, name, self.repeats[name]))
+    async def _enter(self, calls: Calls, call: Identity, first: child_pb2.JournalEntry | None) -> None:
+        """Waits until the step may begin. `first` is the entry of its first try."""
         try:
             await self.run.admit(calls)
             if first is None or not first.concurrent:
@@ -126,7 +134,7 @@ class Steps:
             if first is not None and first.handled and first.error.details == INTERRUPTED:
                 # The handler has cancelled the step as in an earlier run, only sooner.
                 self.run.recorded(call)
-                self.repeats[name] += 1
+                self.repeats[call.name] += 1
             raise
 
 
@@ -225,7 +233,7 @@ class _Step:
 
     async def _remembered(self, entry: child_pb2.JournalEntry) -> bytes:
         self._turn = self._run.order.remembered_turn(self._identity)
-        if entry.outcome == child_pb2.JOURNAL_OUTCOME_DONE:
+        if entry.outcome == _DONE:
             await self._await_turn()
             return entry.value
         if entry.outcome == child_pb2.JOURNAL_OUTCOME_RESULT_LOST:

@@ -15,9 +15,10 @@ import math
 import typing
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from types import FunctionType, MethodType
 from typing import Any
 
-from raftsched.client.errors import InvalidField
+from raftsched.client.errors import InvalidField, permanent
 from raftsched.client.flows.classes import loaded_class, name_of
 from raftsched.client.messages.results import encode_result, to_compact_json
 from raftsched.client.messages.trailers import trailer_data, trailer_of
@@ -145,6 +146,33 @@ class StepCodec:
     def _packed(self, plain: object, shape: Shape, **more: object) -> bytes:
         packed = {_SHAPE_KEY: shape, "value": plain, **more}
         return encode_result(packed, f"{self._name} returned", to_compact_json, max_bytes=self._max_bytes)
+
+
+class StepCodecs:
+    """Builds the codec of each function once, because resolving an annotation takes longer than a remembered step."""
+
+    def __init__(self, *, max_bytes: int) -> None:
+        self._max_bytes = max_bytes
+        self._known: dict[object, tuple[StepCodec, object]] = {}
+
+    def of(self, function: Callable[..., Any]) -> StepCodec:
+        """Raises a permanent InvalidField. The closures of one definition share a codec."""
+        plain = function.__func__ if type(function) is MethodType else function
+        if type(plain) is not FunctionType:
+            return self._new(function)
+        # A decorator's wrapper has the module, the name and the annotations of the function that it wraps.
+        annotation = plain.__annotations__.get("return")
+        key = id(plain.__code__), plain.__module__, plain.__qualname__, id(annotation)
+        if (known := self._known.get(key)) is None:
+            # The code and the annotation are kept, so that their ids stay unique.
+            known = self._known[key] = self._new(function), (plain.__code__, annotation)
+        return known[0]
+
+    def _new(self, function: Callable[..., Any]) -> StepCodec:
+        try:
+            return StepCodec(function, max_bytes=self._max_bytes)
+        except InvalidField as error:
+            raise permanent(error) from None
 
 
 def _has_handle(annotation: Any) -> bool:

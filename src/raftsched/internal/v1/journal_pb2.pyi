@@ -61,3 +61,9 @@ class StoredJournalEntry(_message.Message):
     has_own_key: bool
     key_renewals: int
     def __init__(self, entry: _Optional[_Union[_child_pb2.JournalEntry, _Mapping]] = ..., token: _Optional[int] = ..., handled_showings: _Optional[int] = ..., handled_failures: _Optional[int] = ..., waits: _Optional[_Iterable[int]] = ..., has_own_key: bool = ..., key_renewals: _Optional[int] = ...) -> None: ...
+
+class JournalEntries(_message.Message):
+    __slots__ = ("entries",)
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    entries: _containers.RepeatedCompositeFieldContainer[_child_pb2.JournalEntry]
+    def __init__(self, entries: _Optional[_Iterable[_Union[_child_pb2.JournalEntry, _Mapping]]] = ...) -> None: ...

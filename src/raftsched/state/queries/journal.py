@@ -48,27 +48,21 @@ def list_entries(view: View, execution: int, *, start: int = 0, limit: int, with
     """
     if (execution_row := ExecutionReader(view).get(keys.pack_id(execution))) is None:
         raise ExecutionNotFound(field="execution_id", execution_id=str(execution))
-    page, size_bytes = JournalPage([], None, summary_of(view, execution)), 0
     if (journal := journals.of_execution(view, execution)) is None:
-        return page
-    family = families.of_execution(view, execution) if with_counts else None
-    for stored in journals.entries(view, journal.id, start):
-        entry = stored.entry
-        if entry.position >= journal.length:
-            # A replay has added this one.
-            break
-        if len(page.entries) == limit or size_bytes >= _PAGE_BYTES:
-            return page._replace(next_start=entry.position)
-        if journal.is_replayed:
-            died_ms = rows.number_at(execution_row, rows.EXECUTION_ENDED_MS)
-            _undo_replay(view, execution, entry, died_ms, is_last=entry.position == journal.length - 1)
-        if family and entry.type == JOURNAL_ENTRY_TYPE_SPAWN:
-            _count(entry, families.spawns(view, family.id, entry.spawn - 1, entry.spawn))
-        elif family and entry.through_spawn and entry.outcome == JOURNAL_OUTCOME_PENDING:
-            _count(entry, families.spawns(view, family.id, entry.after_spawn, entry.through_spawn))
-        page.entries.append(entry)
-        size_bytes += entry.ByteSize()
-    return page
+        return JournalPage([], None, None)
+    # A replay may have added entries beyond this length.
+    entries = journals.page(view, journal.id, range(start, journal.length)[:limit], _PAGE_BYTES)
+    died_ms = rows.number_at(execution_row, rows.EXECUTION_ENDED_MS)
+    for entry in entries if journal.is_replayed else ():
+        _undo_replay(view, execution, entry, died_ms, is_last=entry.position == journal.length - 1)
+    if with_counts and (family := families.of_execution(view, execution)):
+        for entry in entries:
+            if entry.type == JOURNAL_ENTRY_TYPE_SPAWN:
+                _count(entry, families.spawns(view, family.id, entry.spawn - 1, entry.spawn))
+            elif entry.through_spawn and entry.outcome == JOURNAL_OUTCOME_PENDING:
+                _count(entry, families.spawns(view, family.id, entry.after_spawn, entry.through_spawn))
+    following = entries[-1].position + 1 if entries else journal.length
+    return JournalPage(entries, following if following < journal.length else None, summary_of(view, execution))
 
 
 def _undo_replay(view: View, execution: int, entry: JournalEntry, died_ms: int, *, is_last: bool) -> None:

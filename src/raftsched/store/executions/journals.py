@@ -14,12 +14,13 @@ Invariant: an entry has an UNHANDLED row exactly if `is_unhandled`.
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from raftsched.internal.v1.journal_pb2 import StoredJournal, StoredJournalEntry
+from raftsched.internal.v1.journal_pb2 import JournalEntries, StoredJournal, StoredJournalEntry
 from raftsched.model.errors import ImpossibleState
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import ids_with_rows
 from raftsched.store.environment import Reads
 from raftsched.store.executions.families import JOURNAL, JOURNAL_OF, key_of, scan
+from raftsched.store.files import large_values
 from raftsched.store.jobs import movable_payloads, payloads
 from raftsched.store.writer import Writer
 from raftsched.v1.child_pb2 import (
@@ -33,6 +34,8 @@ from raftsched.v1.child_pb2 import (
 ENTRY, FORGOTTEN, INDEX, UNHANDLED = b"e", b"f", b"i", b"u"
 # A key in `meta`, for the fields of Start.
 META_START = b"journals_start"
+# The entries of a page that are up to this size are read together, before it is known which of them fit.
+_SMALL_ENTRY_BYTES = 2_048
 
 
 class Start(NamedTuple):
@@ -145,6 +148,19 @@ def get(reader: Reads, journal: int, position: int) -> StoredJournalEntry:
 def entries(reader: Reads, journal: int, start: int = 0) -> Iterator[StoredJournalEntry]:
     found = scan(reader, key_of(JOURNAL, journal) + ENTRY, _entry_key(journal, start))
     return (StoredJournalEntry.FromString(value) for _, value in found)
+
+
+def page(reader: Reads, journal: int, positions: range, max_bytes: int) -> list[JournalEntry]:
+    """Returns those of these entries that exist, until they have about `max_bytes`. It parses them in one call."""
+    table, prefix = reader.tables.families, key_of(JOURNAL, journal) + ENTRY
+    wanted = [prefix + one for one in map(keys.pack_small_id, positions)]
+    found = large_values.of(reader.cursor(table)).get_small(wanted, _SMALL_ENTRY_BYTES)
+    values, size_bytes = [], 0
+    for key, small in found:
+        values.append(value := small or reader.get(table, key) or b"")
+        if (size_bytes := size_bytes + len(value)) >= max_bytes:
+            break
+    return JournalEntries.FromString(b"".join(values)).entries[:]
 
 
 def unhandled(reader: Reads, journal: int, token: int | None = None) -> list[StoredJournalEntry]:
