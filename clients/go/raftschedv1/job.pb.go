@@ -5522,9 +5522,11 @@ type TaskSettings struct {
 	// The handler, and the settings that apply to any kind of job, such as the queue and the retry policy.
 	Job *Job `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	// Any text of up to 64 characters that changes whenever those settings do, such as their hash.
-	Version       string `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Version string `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
+	// The settings that the task computes from each schedule's arguments, such as "tenant". A refresh leaves them alone.
+	DerivedSettings []string `protobuf:"bytes,3,rep,name=derived_settings,json=derivedSettings,proto3" json:"derived_settings,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *TaskSettings) Reset() {
@@ -5569,6 +5571,13 @@ func (x *TaskSettings) GetVersion() string {
 		return x.Version
 	}
 	return ""
+}
+
+func (x *TaskSettings) GetDerivedSettings() []string {
+	if x != nil {
+		return x.DerivedSettings
+	}
+	return nil
 }
 
 type RefreshSchedulesRequest struct {
@@ -6288,10 +6297,11 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x15ListSchedulesResponse\x12%\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x11.raftsched.v1.JobR\x04jobs\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index\"M\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"x\n" +
 	"\fTaskSettings\x12#\n" +
 	"\x03job\x18\x01 \x01(\v2\x11.raftsched.v1.JobR\x03job\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\tR\aversion\"\xa2\x01\n" +
+	"\aversion\x18\x02 \x01(\tR\aversion\x12)\n" +
+	"\x10derived_settings\x18\x03 \x03(\tR\x0fderivedSettings\"\xa2\x01\n" +
 	"\x17RefreshSchedulesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12.\n" +
 	"\x04task\x18\x02 \x01(\v2\x1a.raftsched.v1.TaskSettingsR\x04task\x12\x1a\n" +

@@ -988,12 +988,14 @@ class ListSchedulesResponse(_message.Message):
     def __init__(self, jobs: _Optional[_Iterable[_Union[Job, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ...) -> None: ...
 
 class TaskSettings(_message.Message):
-    __slots__ = ("job", "version")
+    __slots__ = ("job", "version", "derived_settings")
     JOB_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
+    DERIVED_SETTINGS_FIELD_NUMBER: _ClassVar[int]
     job: Job
     version: str
-    def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., version: _Optional[str] = ...) -> None: ...
+    derived_settings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., version: _Optional[str] = ..., derived_settings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class RefreshSchedulesRequest(_message.Message):
     __slots__ = ("namespace", "task", "settings", "page_token")

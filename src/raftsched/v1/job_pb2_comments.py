@@ -287,6 +287,7 @@ COMMENTS = {
     'raftsched.v1.TaskSettings': 'The settings that a task gives to its named schedules.',
     'raftsched.v1.TaskSettings.job': 'The handler, and the settings that apply to any kind of job, such as the queue and the retry policy.',
     'raftsched.v1.TaskSettings.version': 'Any text of up to 64 characters that changes whenever those settings do, such as their hash.',
+    'raftsched.v1.TaskSettings.derived_settings': 'The settings that the task computes from each schedule\'s arguments, such as "tenant". A refresh leaves them alone.',
     'raftsched.v1.RefreshSchedulesRequest.namespace': '"default" when empty.',
     'raftsched.v1.RefreshSchedulesRequest.settings': 'A schedule that was saved without a `task_version` does not record its own settings. It gets only these.',
     'raftsched.v1.RefreshSchedulesResponse.changed': "The number of this page's schedules that have changed.",

@@ -52,6 +52,8 @@ def check_task(task: job_pb2.TaskSettings, namespace: str, field: str, level: in
         validate.check_text(task.version, TASK_VERSION_MAX_LENGTH, "version")
         if not task.version:
             raise InvalidField("empty; give a text that changes with the task's settings", field="version")
+        if not TASK_SETTINGS.issuperset(task.derived_settings):
+            raise InvalidField(f"may name only {', '.join(sorted(TASK_SETTINGS))}", field="derived_settings")
     with within(f"{field}.job"):
         job_name(task.job.handler, "any")
         if others := {one.name for one, _ in task.job.ListFields()} - TASK_SETTINGS - {"namespace", "handler"}:
@@ -75,7 +77,7 @@ def plan_page(
         if is_current or profile.dependency_rule:
             continue
         stored = job_without_payload(job_record(view, keys.unpack_id(packed_job), job_row))
-        job = _refreshed(stored, task.job, record, request.settings)
+        job = _refreshed(stored, task, record, request.settings)
         try:
             CommandBuilder(now_ms, checks_weekdays=False).add(job)
         except InvalidField as error:
@@ -95,10 +97,13 @@ def plan_page(
     return edits
 
 
-def _refreshed(stored: job_pb2.Job, task: job_pb2.Job, record: ScheduleRecord, named: Collection[str]) -> job_pb2.Job:
+def _refreshed(
+    stored: job_pb2.Job, settings: job_pb2.TaskSettings, record: ScheduleRecord, named: Collection[str]
+) -> job_pb2.Job:
     """Returns a job with the schedule's new settings. Its timing is a placeholder that suits any settings."""
-    own = {*record.own_settings}
+    task, own = settings.job, {*record.own_settings}
     taken = TASK_SETTINGS - own | {"labels"} if record.knows_own_settings else {*named}
+    taken -= {*settings.derived_settings}
     job = job_pb2.Job()
     _copy(_STORED - taken, stored, job)
     _copy(taken - {"labels"}, task, job)
