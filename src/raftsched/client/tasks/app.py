@@ -109,9 +109,9 @@ class TaskApp(Origin):
             process: Runs the task in a child process; see `handler`.
             inline: Calls the task directly on the event loop; see `handler`.
             keep_success_output: Stores the output of successful attempts too; see `handler`.
-            settings: See JobSpec. With `cron` or `every`, the running workers keep the schedule registered. `key` also
-                takes a function with the task's parameters, which returns the job key of each send. Without `retry`, or
-                with None, the task has its application's default; see `App`.
+            settings: See JobSpec. With `cron` or `every`, the running workers keep the schedule registered. `key`,
+                `tenant` and `concurrency_key` also take a function with the task's parameters, which returns the value
+                for each job. Without `retry`, or with None, the task has its application's default; see `App`.
         """
 
         def register(function: Callable[..., Any]) -> Task[..., Any]:

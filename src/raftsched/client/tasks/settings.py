@@ -1,5 +1,10 @@
-"""The keyword arguments of `App.task` and `Task.using`. JobSpec explains each of them."""
+"""The keyword arguments of `App.task` and `Task.using`. JobSpec explains each of them.
 
+A *derived* setting is a function with the task's parameters, which returns the value for each call.
+"""
+
+import inspect
+import reprlib
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any, TypedDict
@@ -18,13 +23,15 @@ from raftsched.client.types.policies import (
 from raftsched.client.types.schedules import CalendarUse, FoldPolicy, GapPolicy
 from raftsched.client.types.values import JobHandle
 
+_DERIVABLE = ("key", "tenant", "concurrency_key")
+
 
 class SharedSettings(TypedDict, total=False):
     """Settings that a task applies to all its jobs, and that `Task.using` can override for one send."""
 
     queue: str
     priority: int
-    tenant: str
+    tenant: str | Callable[..., str]
     labels: Mapping[str, str]
     retry: RetryPolicy | None
     run_timeout: timedelta | float | None
@@ -32,7 +39,7 @@ class SharedSettings(TypedDict, total=False):
     at_most_once: bool
     at_most_once_grace: timedelta | float | None
     start_deadline: timedelta | float | None
-    concurrency_key: str
+    concurrency_key: str | Callable[..., str]
     concurrency_limit: int
     concurrency_rate_per_s: float
     retention: Retention | None
@@ -89,6 +96,31 @@ class SendSettings(SharedSettings, KeySettings, total=False):
     delay: timedelta | float | None
     depends_on: Sequence[int | str | JobHandle]
     rule: DependencyRule
+
+
+def derived_names(settings: Mapping[str, Any]) -> tuple[str, ...]:
+    return tuple(name for name in _DERIVABLE if callable(settings.get(name)))
+
+
+def without_derived(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the settings that are known before a call's arguments are."""
+    derived = derived_names(settings)
+    return {name: value for name, value in settings.items() if name not in derived}
+
+
+def derive(settings: Mapping[str, Any], call: inspect.BoundArguments) -> dict[str, str]:
+    """Returns the values of the derived settings for a call. Raises InvalidField."""
+    call.apply_defaults()
+    values = {}
+    for name in derived_names(settings):
+        try:
+            values[name] = value = settings[name](*call.args, **call.kwargs)
+        except Exception as error:
+            problem = f"its function, which gets the task's arguments, raised {type(error).__name__}: {error}"
+            raise InvalidField(problem, field=name) from error
+        if not isinstance(value, str):
+            raise InvalidField(f"its function returned {reprlib.repr(value)}, which is not a str", field=name)
+    return values
 
 
 def require_known(settings: Mapping[str, Any], known: frozenset[str]) -> None:

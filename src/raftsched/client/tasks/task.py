@@ -16,7 +16,7 @@ from raftsched.client.internal.app_rpc import AppRpc
 from raftsched.client.messages import convert
 from raftsched.client.messages.convert_schedules import upstream_keys
 from raftsched.client.messages.default_retry import default_source
-from raftsched.client.messages.fields import build, checked_request_id, require
+from raftsched.client.messages.fields import build, checked_request_id
 from raftsched.client.messages.names import key_fields
 from raftsched.client.messages.task_payloads import known_tasks
 from raftsched.client.tasks.body import Body
@@ -28,7 +28,10 @@ from raftsched.client.tasks.settings import (
     KeySettings,
     SendSettings,
     TaskSettings,
+    derive,
+    derived_names,
     require_known,
+    without_derived,
 )
 from raftsched.client.tasks.signals import Lookup, OutgoingSignal, Signal, SignalSender
 from raftsched.client.tasks.slow_waits import SlowWait
@@ -57,6 +60,7 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
         self._origin = origin
         self._body = body
         self._settings = {name: value for name, value in settings.items() if name in SendSettings.__optional_keys__}
+        self._derived = derived_names(self._settings)
         # The names of the settings that `using` has given; see RepeatRules.
         self._own_settings: tuple[str, ...] = ()
         self._request_id: str | None = None
@@ -111,11 +115,8 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
         known_tasks[self.name] = self._body
         namespace = self._origin.namespace
         settings = _with_upstream_ids(self._settings)
-        if callable(derive := settings.get("key")):
-            bound = self._body.signature.bind(*args, **kwargs)
-            bound.apply_defaults()
-            settings = settings | {"key": derive(*bound.args, **bound.kwargs)}
-            require(settings["key"], str, "key")
+        if self._derived:
+            settings = settings | derive(settings, self._body.signature.bind(*args, **kwargs))
         at_most_once = bool(settings.get("at_most_once"))
         if source != "own" and (retry := self._origin._default_retry.policy(source, at_most_once=at_most_once)):
             settings = settings | {"retry": retry}
@@ -146,8 +147,8 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
             settings: See JobSpec. `retry=None` means the application's default. A task's `at_most_once`, run timeout
                 and fewer attempts cannot be removed, because its worker enforces them on a job that names none. Labels
                 are merged with the task's own labels. `depends_on` also takes handles, and raises NotSentYet for a
-                handle whose job is still deferred. `key` also takes a function with the task's parameters. `key=None`
-                drops the task's job key together with the key's settings.
+                handle whose job is still deferred. `key`, `tenant` and `concurrency_key` also take a function with the
+                task's parameters. `key=None` drops the task's job key together with the key's settings.
         """
         require_known(settings, SendSettings.__optional_keys__)
         given: dict[str, Any] = {**settings} if job_name is None else {**settings, "name": job_name}
@@ -160,7 +161,8 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
         if given.get("key", "") is None:
             for name in KeySettings.__optional_keys__ - given.keys():
                 other._settings.pop(name, None)
-        convert.job_message(JobSpec(self.name, **_without_key_function(_with_upstream_ids(other._settings))), "")
+        convert.job_message(JobSpec(self.name, **without_derived(_with_upstream_ids(other._settings))), "")
+        other._derived = derived_names(other._settings)
         other._default_source = default_source(other._settings)
         if "labels" in given:
             other._settings["labels"] = {**(self._settings.get("labels") or {}), **(given["labels"] or {})}
@@ -177,7 +179,7 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
     def cancel(self, *, key: str) -> tuple[int, ...]:
         """Cancels this task's waiting and running job with the job key, like `Client.cancel_by_key`.
 
-        After `using(tenant=...)`, it spares the jobs of other tenants.
+        After `using(tenant=...)`, it spares the jobs of other tenants. That tenant must not be a function.
 
         In a Django transaction, the cancel waits for the commit like a send, and returns the jobs that the key has now.
         Otherwise it acts at once, so it does not reach a send that waits in an outbox; see `prepare_cancel`.
@@ -211,6 +213,8 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
         fields = {"namespace": self._origin.namespace, "handler": self.name, "request_id": self._request_id}
         # The task's own tenant is only a default, which the job's send may have overridden.
         if "tenant" in self._own_settings:
+            if "tenant" in self._derived:
+                raise InvalidField("a job key has no arguments for this function: give using a str", field="tenant")
             fields["tenant"] = self._settings["tenant"]
         return build(job_pb2.CancelJobsByKeyRequest, key=key, **fields)
 
@@ -438,11 +442,6 @@ def _with_upstream_ids(settings: dict[str, Any]) -> dict[str, Any]:
     return settings | {"depends_on": upstream_keys(settings["depends_on"] or ())}
 
 
-def _without_key_function(settings: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Returns the settings that can be checked before a call's arguments are known."""
-    return {**settings, "key": None} if callable(settings.get("key")) else settings
-
-
 def send_calls(
     origin: Origin, calls: Iterable[TaskCall[R]], request_id: str | None, sender: Sender | None
 ) -> list[Sent[R]]:
@@ -482,7 +481,7 @@ def _outgoing(
 
 def _schedule(body: Body, settings: Mapping[str, Any]) -> JobSpec | None:
     """Checks all settings of a task, and returns its recurring job if it has one. Raises InvalidField."""
-    spec = JobSpec(body.name, name=body.name, payload=b"{}", content_type=_JSON, **_without_key_function(settings))
+    spec = JobSpec(body.name, name=body.name, payload=b"{}", content_type=_JSON, **without_derived(settings))
     convert.job_message(spec, "")
     if spec.cron is None and spec.every is None:
         if unused := settings.keys() - SendSettings.__optional_keys__ - {"cron", "every"}:
@@ -491,7 +490,8 @@ def _schedule(body: Body, settings: Mapping[str, Any]) -> JobSpec | None:
     if keyed := [name for name in KeySettings.__annotations__ if settings.get(name) is not None]:
         raise InvalidField("does not apply to a schedule: set overlap, or give it to `using`", field=keyed[0])
     try:
-        body.signature.bind()
+        call = body.signature.bind()
     except TypeError as error:
         raise InvalidField(f"a schedule passes no arguments to {body.name}: {error}", field="function") from None
-    return spec
+    derived: dict[str, Any] = derive(settings, call)
+    return replace(spec, **derived)

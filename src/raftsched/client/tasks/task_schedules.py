@@ -20,7 +20,14 @@ from raftsched.client.messages.task_payloads import RetrySource
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.named_schedules import OutgoingSchedule
 from raftsched.client.tasks.sending import Origin, Sender
-from raftsched.client.tasks.settings import NamedScheduleSettings, SharedSettings, require_known
+from raftsched.client.tasks.settings import (
+    NamedScheduleSettings,
+    SharedSettings,
+    derive,
+    derived_names,
+    require_known,
+    without_derived,
+)
 from raftsched.client.types.values import Job, JobSpec
 from raftsched.v1 import job_pb2
 
@@ -53,21 +60,28 @@ class TaskDefaults:
 
     @cached_property
     def message(self) -> job_pb2.TaskSettings:
-        settings = {**self.with_retry(self.settings), "labels": {}}
+        # A derived setting gets a placeholder, because `concurrency_limit` is valid only beside a key.
+        derived = derived_names(self.settings)
+        settings = {**self.with_retry(self.settings), **dict.fromkeys(derived, "derived"), "labels": {}}
         job = convert.job_message(JobSpec(self._handler, **settings), "", needs_schedule=False)
         # Labels are hashed apart, because protobuf serializes a map in an order that differs between processes.
         labels = self.settings.get("labels") or {}
         version = hashlib.sha256(job.SerializeToString() + json.dumps({**labels}, sort_keys=True).encode())
+        version.update(" ".join(derived).encode())
         job.labels.update(labels)
-        return job_pb2.TaskSettings(job=job, version=version.hexdigest()[:16])
+        return job_pb2.TaskSettings(job=job, version=version.hexdigest()[:16], derived_settings=derived)
 
 
 class Templates:
-    """Caches the saves of one copy of a task by their timing: serialized, and without name, arguments and pause."""
+    """Caches the saves of one copy of a task by their timing: serialized, and without name, arguments and pause.
+
+    The derived settings are left out too.
+    """
 
     def __init__(self, defaults: TaskDefaults, settings: Mapping[str, Any], own_settings: Sequence[str]) -> None:
         self.defaults, self._own_settings = defaults, own_settings
         self.settings = _shared(settings)
+        self.derived = derived_names(self.settings)
         self.retry_source: RetrySource = defaults.default_source if settings.get("retry") is None else "own"
         self._known: dict[Hashable, bytes] = {}
 
@@ -153,16 +167,22 @@ class NamedSchedule(Generic[P]):
         change = job_pb2.ScheduleChange.FromString(self._templates.of(self._timing, self._origin, self._spec))
         change.name, job = self.job_name.partition("@")[2], change.save
         job.name, job.payload = self.job_name, payload
+        derived: dict[str, str] = {}
+        if self._templates.derived:
+            derived = derive(self._templates.settings, self._body.signature.bind(*args, **kwargs))
+            for name, value in derived.items():
+                assign(job, name, value)
         if self._paused is not None:
             change.paused = self._paused
         author = current.author_of_save(change.handler) if job.HasField("run_at") else current.run_of(change.handler)
         if author is not None:
             change.saved_by_execution_id = author
         using, source = (self._request_id, self._sender), self._templates.retry_source
-        return OutgoingSchedule(self._origin, change, partial(self._spec, payload), *using, source)
+        return OutgoingSchedule(self._origin, change, partial(self._spec, payload, **derived), *using, source)
 
-    def _spec(self, payload: bytes | None = None) -> JobSpec:
-        settings = {**self._templates.defaults.with_retry(self._templates.settings), **self._timing}
+    def _spec(self, payload: bytes | None = None, **derived: str) -> JobSpec:
+        shared = self._templates.defaults.with_retry(without_derived(self._templates.settings))
+        settings = {**shared, **derived, **self._timing}
         spec = JobSpec(
             self._body.name, name=self.job_name, payload=payload, content_type="application/json", **settings
         )
@@ -337,6 +357,8 @@ class TaskSchedules(Generic[P]):
 
         Call it once after a deployment. A schedule keeps its timing, its arguments, its pause, and the settings that
         `using` gave it. A save or a removal that happens meanwhile wins. The call does not wait for a commit.
+
+        A `tenant` or `concurrency_key` that is a function is applied only by a save, and a refresh keeps its value.
 
         Args:
             settings: Names such as "queue". A schedule that does not record which settings are its own, such as one

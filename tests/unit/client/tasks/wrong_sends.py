@@ -23,8 +23,18 @@ async def fetch(url: str) -> bytes:
     return url.encode()
 
 
+@app.task(tenant=lambda user: user.email, concurrency_key=lambda user: user.email)
+def export(user: Signup) -> int:
+    return len(user.email)
+
+
+def year_of(user: Signup) -> int:
+    return len(user.email)
+
+
 async def right(user: Signup) -> None:
     assert_type(welcome(user), int)
+    assert_type(export.using(tenant=lambda user: user.email, concurrency_key="a").send(user).result(), int)
     assert_type(await fetch("a"), bytes)
     assert_type(welcome.send(user, loud=True).result(), int)
     assert_type(await (await fetch.using(delay=3).asend("a")).aresult(), bytes)
@@ -36,6 +46,8 @@ async def wrong(user: Signup) -> None:
     welcome.send()  # type: ignore[call-arg]
     welcome.send(user, delay=3)  # type: ignore[call-arg]
     welcome.using(delay=3).send(user, loud="yes")  # type: ignore[arg-type]
+    export.using(tenant=year_of)  # type: ignore[arg-type]
+    export.using(concurrency_key=year_of)  # type: ignore[arg-type]
     welcome.using(cron="@daily")  # type: ignore[call-arg]
     welcome.recurring("ada", cron="@daily").schedule("ada")  # type: ignore[arg-type]
     welcome.recurring("ada", delay=3)  # type: ignore[call-arg]
