@@ -131,7 +131,9 @@ def _passes_over(walk: Walk, spawn: families.Spawn) -> bool:
 def _cancel(context: ApplyContext, walk: Walk, position: Position, budget: Budget) -> Position | None:
     following = _visit_children(context, walk, position, budget, cancelling.cancel_children)
     if following is None:
-        kept_children.release(context, families.get(context.writer, walk.subject))
+        kept_children.release(context, family := families.get(context.writer, walk.subject))
+        if winding_down.owners_of(context.writer, family.execution):
+            families.recheck_later(context.writer, family.id)
     return following
 
 

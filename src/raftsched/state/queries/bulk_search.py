@@ -16,7 +16,6 @@ from raftsched.model.limits import HISTORY_SEARCH_MAX
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.queries import bulk_due_jobs
 from raftsched.state.queries.backfills import running_backfill
-from raftsched.state.queries.children import parent_of
 from raftsched.state.queries.jobs import derived_state, get_profile
 from raftsched.state.queries.search import contents, executions, jobs
 from raftsched.state.queries.search.matchers import LOOKUP_COST, ExecutionMatcher, JobMatcher
@@ -24,7 +23,7 @@ from raftsched.state.queries.search.progress import Progress, take
 from raftsched.store import keys, rows
 from raftsched.store.cursors import keys_with_prefix
 from raftsched.store.environment import View, level_of
-from raftsched.store.executions.families import Family
+from raftsched.store.executions.families import Family, parent_of
 from raftsched.store.executions.replays import is_finished
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import counted_items, dormancy, job_table

@@ -16,7 +16,7 @@ from raftsched.state.queries.search.executions import dead_letters_by_job
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import families, shared_attempts, signal_rows, trees
-from raftsched.store.executions.families import Counts, Family, Spawn, Wait
+from raftsched.store.executions.families import Counts, Spawn, Wait
 from raftsched.store.executions.replays import latest_replay
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table
@@ -46,12 +46,6 @@ class ChildPage(NamedTuple):
     # The `start` of the next page; None on the last.
     next_start: tuple[int, int] | None
     counts: Counts
-
-
-def parent_of(view: View, job: int) -> Family | None:
-    """Returns the family in which the job is a child. Its `job` and `execution` are the parent."""
-    found = families.range_of(view, job)
-    return families.get(view, found.family) if found else None
 
 
 def trace_to_inherit(view: View, execution: int, row: rows.ExecutionRow) -> str:

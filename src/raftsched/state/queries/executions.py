@@ -7,7 +7,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import NoResult, ResultRemoved
 from raftsched.model.failure_groups import FailureGroup
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.children import counts_of, parent_of
+from raftsched.state.queries.children import counts_of
 from raftsched.state.queries.failure_groups import failure_group_of, own_group_id
 from raftsched.state.queries.jobs import get_profile, waiting_of
 from raftsched.state.queries.journal import summary_of
@@ -169,7 +169,7 @@ def execution_record(view: View, execution: int, execution_row: bytes, workers: 
         failure_group_id=own_group_id(view, execution, execution_row, failure) if failure else "",
         change_ms=change_ms(execution_row),
         step=step_name(view, row.job),
-        parent=parent_of(view, row.job),
+        parent=families.parent_of(view, row.job),
         children=counts_of(view, execution),
         journal=summary_of(view, execution),
         superseded_reason=superseded.reason(view, ExecutionReader(view), execution, execution_row),

@@ -295,7 +295,7 @@ def _record(make: type[AnyJob], view: View, job: int, job_row: bytes) -> AnyJob:
         step=step_name(view, job) if workflow is not None else None,
         completed_paused_ms=_completed_paused_ms(view, job) if is_finished else 0,
         last_execution_row=last_row,
-        parent=families.get(view, siblings.family) if (siblings := families.range_of(view, job)) else None,
+        parent=families.parent_of(view, job),
         key=key.text,
         sends=key.sends,
         last_waiting=waiting_of(view, row.last_execution, last_row) if last_row else None,

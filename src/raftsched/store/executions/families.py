@@ -52,6 +52,8 @@ JOURNAL_OF, JOURNAL, BY_LEASE, SUPERSEDED = b"H", b"N", b"L", b"D"
 TO_FORGET, TO_WALK, TO_RECHECK, TO_CREATE, TO_DISCARD = b"v", b"w", b"x", b"y", b"z"
 # The deadline of a wait without a timeout: the start of the year 9999.
 NEVER_MS = 253_370_764_800_000
+# The ids of rounds begin here, so that they equal no execution's id.
+FIRST_ROUND_ID = 1 << 62
 
 _FAMILY = struct.Struct(">QQQBII???")
 _SPAWN = struct.Struct(">QIIIIIIQB")
@@ -79,6 +81,11 @@ class Family(NamedTuple):
     # The handler waited for children before its first spawn, so that wait covers no children in later runs either.
     # Without this flag, a run that waits before it spawns is taken to have skipped its spawns, and waits for them all.
     waits_first: bool = False
+
+    @property
+    def is_of_past_round(self) -> bool:
+        """Whether the flow has continued as new. The family then awaits its removal, and `execution` does not exist."""
+        return self.execution >= FIRST_ROUND_ID
 
 
 class Spawn(NamedTuple):
@@ -364,6 +371,15 @@ def range_of(reader: Reads, job: int) -> ChildRange | None:
     for found, _ in ranges_among(reader, [job]):
         return found
     return None
+
+
+def parent_of(reader: Reads, job: int) -> Family | None:
+    """Returns the family in which the job is a child. Its `job` and `execution` are the parent.
+
+    The children of a past round are ordinary jobs.
+    """
+    family = get(reader, found.family) if (found := range_of(reader, job)) else None
+    return None if family is None or family.is_of_past_round else family
 
 
 def ranges_beyond(reader: Reads, job: int, *, backwards: bool) -> Iterator[ChildRange]:

@@ -12,14 +12,25 @@ from typing import NamedTuple
 from raftsched.store import id_columns, keys
 from raftsched.store.environment import Reads
 from raftsched.store.executions import families
-from raftsched.store.executions.families import ORPHANS, key_of
+from raftsched.store.executions.families import ORPHANS, Family, key_of
 
 
 class Root(NamedTuple):
-    """The run at the top of a tree. Retention may have removed its family."""
+    """The run at the top of a tree. Retention or the run's next round may have removed its family."""
 
     job: int
-    family: int
+    # One of the run's executions. That is the family's id, except for the family of a round.
+    run: int
+
+    @classmethod
+    def of(cls, top: Family) -> "Root":
+        return cls(top.job, top.id if top.id < families.FIRST_ROUND_ID else top.execution)
+
+
+def latest_execution(reader: Reads, run: int) -> int:
+    """Follows the replays of `Root.run`, as far as its family still shows them."""
+    family = families.find(reader, run) or families.of_execution(reader, run)
+    return family.execution if family and not family.is_of_past_round else run
 
 
 def rows_of(family: int, root: Root) -> dict[bytes, bytes]:
@@ -42,4 +53,4 @@ def runs(reader: Reads, packed_job: bytes) -> Iterator[int]:
     cursor, prefix, root = reader.cursor(reader.tables.families), ORPHANS + packed_job, 0
     while cursor.set_range(prefix + keys.pack_id(root + 1)) and cursor.key().startswith(prefix):
         root, _ = keys.unpack_pair(cursor.key().removeprefix(prefix))
-        yield family.execution if (family := families.find(reader, root)) else root
+        yield latest_execution(reader, root)

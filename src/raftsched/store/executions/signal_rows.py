@@ -82,12 +82,22 @@ def receiver_at(reader: Reads, key: bytes) -> Receiver | None:
 
 def forget(writer: Writer, signal_keys: Iterable[bytes]) -> None:
     for own in signal_keys:
-        value, receiver = value_at(writer, own), receiver_at(writer, own)
-        # The job may have a copy of a triggered run's signal, which a handler that is not strict would get instead.
-        for key in (own, key_of_copy(own)):
-            if (value_at(writer, key), receiver_at(writer, key)) == (value, receiver):
-                for suffix in (b"", ARRIVAL, RECEIVER):
-                    writer.delete(writer.tables.families, key + suffix)
+        for key in _with_copy(writer, own):
+            for suffix in (b"", ARRIVAL, RECEIVER):
+                writer.delete(writer.tables.families, key + suffix)
+
+
+def readdress(writer: Writer, own: bytes, payload_digest: bytes) -> None:
+    """Lets a signal count as sent for this payload."""
+    if receiver := receiver_at(writer, own):
+        for key in _with_copy(writer, own):
+            writer.put(writer.tables.families, key + RECEIVER, receiver._replace(payload_digest=payload_digest).pack())
+
+
+def _with_copy(reader: Reads, own: bytes) -> list[bytes]:
+    """The job may have a copy of a triggered run's signal, which a handler that is not strict would get instead."""
+    signal, copy = (value_at(reader, own), receiver_at(reader, own)), key_of_copy(own)
+    return [own, copy] if copy != own and (value_at(reader, copy), receiver_at(reader, copy)) == signal else [own]
 
 
 def forget_outdated(writer: Writer, job: int) -> None:

@@ -1,7 +1,8 @@
 """The rows in the table `families` that say which cancelled executions are winding down.
 
 A cancelled execution *winds down* until its handlers have stopped, its children have ended and wound down, and its
-cleanups have ended. state/rules/children/cleanups.py has the rules.
+cleanups have ended. So does a child that had ended before the cancel reached it, and a dead letter whose replay must
+wait for what it has left running. state/rules/children/cleanups.py has the rules.
 
     WINDING_DOWN, execution u64 -> Owners
     OWN, the parent's family u64, WINDING_CHILD, execution u64 -> empty
@@ -20,14 +21,19 @@ from raftsched.store.writer import Writer
 
 
 class Owners(NamedTuple):
-    """The execution's own family and that of its parent; 0 for none."""
+    """The execution's own family, and the one that waits for it: its parent's or its replay's. 0 stands for none."""
 
     family: int
     parent: int
 
 
 def begin(writer: Writer, execution: int, owners: Owners) -> None:
+    """An execution that is winding down already keeps the family that waits for it."""
+    if earlier := owners_of(writer, execution):
+        owners = Owners(owners.family or earlier.family, earlier.parent)
     writer.put(writer.tables.families, key_of(WINDING_DOWN, execution), id_columns.pack_ids(owners))
+    if owners.family:
+        families.recheck_later(writer, owners.family)
     if owners.parent:
         writer.put(writer.tables.families, key_of(own_key(owners.parent, WINDING_CHILD), execution), b"")
 

@@ -1,5 +1,6 @@
-"""Defines Flow, which plays the worker of one execution that also runs steps."""
+"""Defines Flow, which plays the worker of one execution that also runs steps, names cleanups and loops."""
 
+from copy import copy
 from typing import Any
 
 from raftsched.internal.v1 import command_pb2
@@ -8,14 +9,20 @@ from raftsched.state.queries.children import counts_of
 from raftsched.state.queries.journal import list_entries
 from raftsched.state.results import (
     Done,
+    ExecutionCancelled,
     JournalAmended,
     KeyClaimed,
+    Leased,
     Replayed,
 )
 from raftsched.store import keys
+from raftsched.store.executions import families
 from raftsched.v1 import child_pb2
-from tests.unit.state.support.parents import Parent
+from tests.unit.state.support.machines import Node, create_command
+from tests.unit.state.support.parents import CHILDREN, Parent
 
+# The queue of cleanups.
+CLEANUPS = "cleanups"
 DECLINED = {"message": "declined", "error_class": "CardError"}
 
 
@@ -81,3 +88,63 @@ class Flow(Parent):
         self.run_children(1, fail=True)
         self.check(through_spawn=1, **fields)
         return command_pb2.ReplayDeadLetters(executions=keys.pack_id(self.children()[0].execution_id))
+
+    def naming(self, name: str = "undo", repeat: int = 0, **settings: Any) -> command_pb2.SetCleanup:
+        """The cleanup's payload is its name, unless the settings give one."""
+        create = create_command(**{"queue": CLEANUPS, "payloads": [name.encode()], **settings})
+        return command_pb2.SetCleanup(execution=self.id, token=self.token, name=name, repeat=repeat, create=create)
+
+    def withdrawal(self, name: str = "undo", repeat: int = 1) -> command_pb2.SetCleanup:
+        return command_pb2.SetCleanup(execution=self.id, token=self.token, name=name, repeat=repeat)
+
+    def on_cancel(self, name: str = "undo", repeat: int = 0, **settings: Any) -> None:
+        self.node.want(Done, self.naming(name, repeat, **settings))
+
+    def continuation(self, payload: bytes = b"next") -> child_pb2.ContinueAsNewRequest:
+        return child_pb2.ContinueAsNewRequest(execution_id=self.id, token=self.token, payload=payload)
+
+    def next_round(self, payload: bytes = b"next") -> None:
+        self.node.want(Done, self.continuation(payload))
+        self.snooze()
+        assert b"".join(self.resume().payloads) == payload
+
+    def resume(self) -> Leased:
+        """Leases the flow's execution, or its replay."""
+        leased = self.node.lease(self.session, 1)
+        (self.id,), self.token = leased.executions, leased.token
+        return leased
+
+    def next_child(self) -> "Flow":
+        child = copy(self)
+        child.lease(CHILDREN)
+        child.job = self.node.execution(child.id).job
+        return child
+
+    def cancel(self) -> None:
+        self.node.want(ExecutionCancelled, command_pb2.CancelExecution(execution=self.id))
+
+    def stop(self) -> None:
+        """Reports the end of a handler whose lease is over."""
+        self.node.fail(self.token, [self.id])
+
+
+def settle(node: Node) -> None:
+    """Does all deferred work of families."""
+    for _ in range(500):
+        if not families.has_work(node.machine.view()):
+            return
+        node.tick()
+    raise AssertionError("the work does not end")
+
+
+def take_cleanups(node: Node) -> Leased:
+    settle(node)
+    node.fire()
+    return node.lease(node.open_session(CLEANUPS, ttl_ms=DAY_MS), 100, CLEANUPS)
+
+
+def run_cleanups(node: Node) -> list[bytes]:
+    """Lets the cleanups succeed that can start now, and returns their payloads."""
+    if (leased := take_cleanups(node)).executions:
+        node.ack(leased.token, leased.executions)
+    return sorted(map(bytes, leased.payloads))

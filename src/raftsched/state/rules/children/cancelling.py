@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import JobStateForbids
 from raftsched.model.limits import HISTORY_SEARCH_MAX
 from raftsched.model.transitions import ExecutionState
@@ -23,10 +24,10 @@ from raftsched.state.rules.retention import kept_children
 from raftsched.state.rules.stopping.cancellation import is_cancelled, set_cancelled
 from raftsched.store import keys, rows
 from raftsched.store.cursors import ids_with_rows, rows_beyond
-from raftsched.store.executions import families, family_walks, trees
+from raftsched.store.executions import families, family_walks, trees, winding_down
 from raftsched.store.executions.families import Family
 from raftsched.store.executions.family_walks import Action, Walk
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import job_table, key_holders
 from raftsched.v1 import child_pb2, worker_pb2
 
 # Cancelling one child by itself takes as long as writing this many rows.
@@ -103,7 +104,14 @@ def cancel_children(context: ApplyContext, jobs: range) -> None:
         # A child has one family, and another for each replay that has started afresh.
         for family in list(families.of_job(writer, job)):
             cancel_family(context, family)
+            _wait_for(context, job, family.execution, family.id)
     found = job_table.get_many(writer, map(keys.pack_id, jobs))
+    if context.level >= levels.CLEANUPS and writer.has_rows(context.tables.key_holders):
+        # The handler of a child that has ended may still be stopping, as after a run timeout.
+        last = {rows.number_at(row, rows.JOB_LAST_EXECUTION): keys.unpack_id(packed_job) for packed_job, row in found}
+        cursor = writer.cursor(context.tables.key_holders)
+        for execution in list(ids_with_rows(cursor, key_holders.HANDLER, sorted(last))):
+            _wait_for(context, last[execution], execution, 0)
     for packed_job, job_row in found:
         if job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED):
             set_cancelled(context, packed_job, job_row)
@@ -116,6 +124,12 @@ def cancel_children(context: ApplyContext, jobs: range) -> None:
             revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
             writer.written_rows += _SINGLE_COST
     end_all_as_revoked(context, ready)
+
+
+def _wait_for(context: ApplyContext, child: int, execution: int, family: int) -> None:
+    """Keeps the parent's cleanups from starting until this execution of its child has wound down."""
+    if context.level >= levels.CLEANUPS and (siblings := families.range_of(context.writer, child)):
+        winding_down.begin(context.writer, execution, winding_down.Owners(family, siblings.family))
 
 
 def without_cancelled(

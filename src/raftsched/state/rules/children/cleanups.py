@@ -29,6 +29,7 @@ from raftsched.v1.child_pb2 import (
     JOURNAL_ENTRY_TYPE_CLEANUP,
     JOURNAL_ENTRY_TYPE_SPAWN,
     JOURNAL_OUTCOME_DONE,
+    JOURNAL_OUTCOME_PENDING,
     JournalEntry,
 )
 
@@ -46,7 +47,8 @@ def name(context: ApplyContext, command: command_pb2.SetCleanup) -> Family | Non
     execution_row = stopping_row or parents.leased_row(context, execution, command.token)
     run = Run(context, execution, command.token, execution_row)
     entry = JournalEntry(type=JOURNAL_ENTRY_TYPE_CLEANUP, name=command.name, repeat=command.repeat)
-    if run.find(journals.identity_of(entry.type, entry.name, entry.repeat)):
+    stored = run.find(journals.identity_of(entry.type, entry.name, entry.repeat))
+    if stored and stored.entry.outcome == JOURNAL_OUTCOME_DONE:
         return None
     family = parents.family_for(context, execution, execution_row)
     upload = _named(context, family.id) or Upload(context.token, 0, 0)
@@ -58,7 +60,11 @@ def name(context: ApplyContext, command: command_pb2.SetCleanup) -> Family | Non
         entry.handler = command_pb2.Profile.FromString(command.create.profiles[0]).handler
 
     parents.keep(context, family)
-    run.record(entry)
+    if stored:
+        stored.entry.outcome, stored.entry.handler = JOURNAL_OUTCOME_DONE, entry.handler
+        run.replace(stored)
+    else:
+        run.record(entry)
     if is_named:
         spawning.put_page(context, page_key, command.create)
     else:
@@ -115,8 +121,7 @@ def _wind_down(context: ApplyContext, family_id: int) -> Family:
         families.put_spawn(writer, Spawn(family_id, number, upload.size, key=SPAWN_KEY, is_cleanup=True))
     siblings = families.range_of(writer, family.job)
     winding_down.begin(writer, family.execution, winding_down.Owners(family_id, siblings.family if siblings else 0))
-    orphans.on_parent_ended(context, family)
-    families.recheck_later(writer, family_id)
+    orphans.on_parent_ended(context, family, is_cancelled=True)
     return family
 
 
@@ -126,6 +131,9 @@ def recheck(context: ApplyContext, family_id: int) -> None:
     if family is None or winding_down.first_child(writer, family_id):
         return
     if owners := winding_down.owners_of(writer, family.execution):
+        if family_walks.exists(writer, Action.CANCEL, family_id):
+            # The walk may yet find work below a child that has ended.
+            return
         spawns = families.spawns(writer, family_id)
         writer.written_rows += len(spawns)
         is_busy = any(spawn.unfinished and not spawn.is_cleanup for spawn in spawns)
@@ -152,6 +160,27 @@ def _start(context: ApplyContext, family: Family, sealed: Spawn) -> None:
         entry.end_time.CopyFrom(entry.start_time)
         stored = StoredJournalEntry(entry=entry)
         journals.append(context.writer, journal, journals.identity_of(entry.type, entry.name), stored)
+
+
+def reopen_before(context: ApplyContext, journal: int, forgotten: JournalEntry) -> None:
+    """Lets the next run name a cleanup again, if a replay has forgotten the call that replaced or withdrew it.
+
+    Otherwise the journal would answer the earlier call, and the steps after it would run again without their cleanup.
+    """
+    if forgotten.type == JOURNAL_ENTRY_TYPE_CLEANUP and forgotten.repeat:
+        identity = journals.identity_of(forgotten.type, forgotten.name, forgotten.repeat - 1)
+        if (kept := journals.find(context.writer, journal, identity)) and kept.entry.handler:
+            kept.entry.outcome = JOURNAL_OUTCOME_PENDING
+            journals.replace(context.writer, journal, kept)
+
+
+def on_replayed(context: ApplyContext, dead_letter: int, left: Family, replay: int) -> None:
+    """Lets the replay's cleanups wait for the dead letter's handler, and for the children of a family it has left."""
+    writer, family = context.writer, families.of_execution(context.writer, replay)
+    if family is None or not _named(context, family.id):
+        return
+    if family.id != left.id or any(key_holders.handlers_of(writer, dead_letter)):
+        winding_down.begin(writer, dead_letter, winding_down.Owners(left.id * (family.id != left.id), family.id))
 
 
 def hand_over(context: ApplyContext, family: Family, successor: Family) -> None:

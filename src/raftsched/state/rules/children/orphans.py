@@ -5,7 +5,7 @@ Its family is listed under the tree's root (store/executions/orphan_rows.py) unt
 every descendant: an unfinished job is the root, or the child of an unfinished parent, or an orphan.
 
 A handler that is not strict may rely on a wait's timeout to let the next occurrence start. If such a root has waited,
-its orphans are not listed, and its journal gets a warning.
+its orphans are not listed, and its journal gets a warning. Those of a cancelled parent are always listed.
 
 Invariant: a job with listed families is tracked (executions/unfinished.py) while its policy limits overlap. So the fast
 paths of firing need not know of orphans.
@@ -34,7 +34,7 @@ _MAY_OVERLAP = (
 )
 
 
-def on_parent_ended(context: ApplyContext, family: Family) -> None:
+def on_parent_ended(context: ApplyContext, family: Family, *, is_cancelled: bool = False) -> None:
     """Lists the family if it has unfinished children. Must run before the overlap policy learns of that end."""
     writer = context.writer
     if not family.children:
@@ -49,12 +49,12 @@ def on_parent_ended(context: ApplyContext, family: Family) -> None:
     if job_row is None or not unfinished.is_limited(context.catalog.profile(job_row[rows.JOB_PROFILE])):
         return
     if root is None:
-        if (journal := journals.of_execution(writer, top.execution)) is None:
+        if top.is_of_past_round or (journal := journals.of_execution(writer, top.execution)) is None:
             return
-        if _has_waited_without_strictness(context, journal):
+        if not is_cancelled and _has_waited_without_strictness(context, journal):
             warn(context, journal, _MAY_OVERLAP)
             return
-    for key, value in orphan_rows.rows_of(family.id, root or Root(top.job, top.id)).items():
+    for key, value in orphan_rows.rows_of(family.id, root or Root.of(top)).items():
         writer.put(context.tables.families, key, value)
     overlap.track(context, packed_job, job_row)
     families.recheck_later(writer, family.id)

@@ -77,6 +77,7 @@ def on_replayed(
             _leave_journal(context, journal, journal_for(context, replay, replay_row))
     if family := families.of_execution(writer, execution):
         (_leave_family if afresh else _continue_family)(context, family, replay)
+        cleanups.on_replayed(context, execution, family, replay)
 
 
 def forget_from(context: ApplyContext, execution: int, execution_row: bytes, from_entry: str) -> None:
@@ -95,6 +96,8 @@ def forget_from(context: ApplyContext, execution: int, execution_row: bytes, fro
             journals.put_forgotten(writer, journal.id, identity, stored)
     for name, position in cut.kept_calls.items():
         journals.index(writer, journal.id, journals.identity_of(JOURNAL_ENTRY_TYPE_STEP, name), position)
+    for stored in cut.forgotten:
+        cleanups.reopen_before(context, journal.id, stored.entry)
     for spawned in cut.spawns:
         journals.replace(writer, journal.id, spawned)
     journal.length = cut.forgotten[0].entry.position
@@ -156,6 +159,8 @@ def _leave_journal(context: ApplyContext, left: StoredJournal, empty: StoredJour
         left.is_replayed = True
         empty.earlier[:] = [left.id, *left.earlier] if has_rows else left.earlier
         empty.round, empty.round_token = left.round, left.round_token
+        # A step may have begun without an entry, under a key of its own.
+        empty.unclaimed_token = left.unclaimed_token
         if left.HasField("strict"):
             empty.strict = left.strict
         journals.put(context.writer, left)

@@ -24,8 +24,6 @@ from raftsched.store.executions.family_walks import Action, Walk
 from raftsched.store.jobs import movable_payloads
 from raftsched.v1.child_pb2 import ContinueAsNewRequest
 
-# A round's id is the token of its command plus this number, so that it equals no execution's id.
-_FIRST_ID = 1 << 62
 # Distinguishes the wait for the next round from every wait of a handler.
 _WAIT_REPEAT = 0xFFFFFFFF
 _HEAD_BYTES = 2 * keys.ID_BYTES
@@ -51,7 +49,7 @@ def apply_continue_as_new(context: ApplyContext, command: ContinueAsNewRequest) 
 
     parents.keep(context, family)
     go_past_failures(context, journal_for(context, execution, execution_row), command.token)
-    head = id_columns.pack_ids((command.token, _FIRST_ID + context.token))
+    head = id_columns.pack_ids((command.token, families.FIRST_ROUND_ID + context.token))
     writer.put(context.tables.families, families.own_key(family.id, families.NEXT_ROUND), head + command.payload)
     wait = Wait(command.token, context.now_ms, through_spawn=family.spawns, repeat=_WAIT_REPEAT)
     writer.put(context.tables.families, families.wait_key(family), wait.pack())
@@ -87,9 +85,10 @@ def begin_if_staged(context: ApplyContext, family: Family, wait: Wait, execution
 
 
 def _with_payload(context: ApplyContext, execution_key: bytes, execution_row: bytes, payload: bytes) -> bytes:
-    """Stores and returns the execution with its new payload, and without the failures and losses of earlier rounds."""
+    """Stores and returns the execution with its new payload, and without the old round's failures and checkpoint."""
     movable_payloads.delete(context.writer, movable_payloads.execution_owner(execution_key))
-    context.writer.delete(context.tables.losses, execution_key)
+    for table in (context.tables.losses, context.tables.progress):
+        context.writer.delete(table, execution_key)
     cleared = rows.changed_execution(execution_row, attempt=1, failures=0, lost_leases=0, error="")
     context.executions.put(
         execution_key, rows.without_flags(cleared, rows.OLD_PAYLOAD | rows.FAILING_STEP), same_state=True
@@ -107,10 +106,8 @@ def _pass_signals(
     for name, key, _ in list(replay_choices.signals_of(writer, family.execution, execution_row)):
         if name in returned:
             signal_rows.forget(writer, [key])
-            continue
-        if receiver := signal_rows.receiver_at(writer, key):
-            kept = receiver._replace(payload_digest=journal.payload_digest)
-            writer.put(table, key + signal_rows.RECEIVER, kept.pack())
+        else:
+            signal_rows.readdress(writer, key, journal.payload_digest)
     for key, value in list(families.scan(writer, own)):
         writer.put(table, next_own + key.removeprefix(own), value)
         writer.read_bytes += len(value)

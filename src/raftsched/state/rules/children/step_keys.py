@@ -8,6 +8,7 @@ Each round of a flow has other keys.
 A replay that starts afresh cannot visit every entry, so the journals that it leaves are consulted at each new step.
 """
 
+import re
 from hashlib import sha256
 from typing import NamedTuple
 
@@ -17,6 +18,7 @@ from raftsched.store.executions import journals
 from raftsched.v1.child_pb2 import JOURNAL_OUTCOME_DONE
 
 _HASH_DIGITS = 16
+_OWN_SUFFIX = re.compile(f"-[0-9a-f]{{{_HASH_DIGITS}}}")
 
 
 class StepKey(NamedTuple):
@@ -37,6 +39,11 @@ class StepKey(NamedTuple):
 
 
 RUN_KEY, FIRST_KEY = StepKey(False), StepKey(True)
+
+
+def is_own(key: str, run_key: str) -> bool:
+    """Whether the key begins with that of one of the run's steps."""
+    return key.startswith(run_key) and _OWN_SUFFIX.match(key, len(run_key)) is not None
 
 
 def decide(

@@ -117,7 +117,7 @@ def complete(context: ApplyContext, command: CompleteKey) -> Done | NextStepClai
         # The replay has forgotten the step.
         raise KeyNotOwned(key=command.key)
     is_unclaimed = stored is None and call.is_unclaimed and run.journal.unclaimed_token == command.token
-    if (stored := _unclaimed_entry(run, name) if is_unclaimed else stored) is None:
+    if (stored := _unclaimed_entry(context, run, name) if is_unclaimed else stored) is None:
         return None
     if stored.token != command.token:
         raise KeyNotOwned(key=command.key)
@@ -132,6 +132,8 @@ def complete(context: ApplyContext, command: CompleteKey) -> Done | NextStepClai
     has_grown, claims_next = run.count_value(entry), call.claims_next and _may_claim_next(context, run, entry)
     if claims_next:
         run.journal.unclaimed_token, run.journal.unclaimed_ms = command.token, context.now_ms
+    elif is_unclaimed:
+        run.journal.unclaimed_token = run.journal.unclaimed_ms = 0
     if is_unclaimed:
         journals.append(context.writer, run.journal, identity, stored)
     else:
@@ -141,10 +143,11 @@ def complete(context: ApplyContext, command: CompleteKey) -> Done | NextStepClai
     return NextStepClaimed(step_keys.FIRST_KEY.seed(run.journal)) if claims_next else _DONE
 
 
-def _unclaimed_entry(run: Run, name: str) -> StoredJournalEntry:
+def _unclaimed_entry(context: ApplyContext, run: Run, name: str) -> StoredJournalEntry:
     """Returns the entry that a claim would have appended."""
     entry = JournalEntry(type=JOURNAL_ENTRY_TYPE_STEP, name=name, outcome=JOURNAL_OUTCOME_PENDING)
-    entry.start_time.FromMilliseconds(run.journal.unclaimed_ms)
+    # The clock may have been set back since.
+    entry.start_time.FromMilliseconds(min(run.journal.unclaimed_ms, context.now_ms))
     return StoredJournalEntry(entry=entry, token=run.token, has_own_key=True)
 
 
@@ -195,7 +198,8 @@ def _identity(name: str) -> bytes:
 
 def is_own_key(context: ApplyContext, command: ClaimKey, occurrence: bytes) -> bool:
     """Whether an ordinary dedup key is the idempotency key of one of the claiming run's steps."""
-    return context.level >= levels.ROUNDS and command.key.startswith("{}@{}-".format(*keys.unpack_pair(occurrence)))
+    run_key = "{}@{}".format(*keys.unpack_pair(occurrence))
+    return context.level >= levels.ROUNDS and step_keys.is_own(command.key, run_key)
 
 
 def refuse_step_call(command: ClaimKey | CompleteKey) -> None:

@@ -14,6 +14,7 @@ A missed tick may wait its turn instead of being skipped or cancelling a run; se
 from dataclasses import dataclass
 from itertools import islice
 
+from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
@@ -121,7 +122,10 @@ def is_refused(context: ApplyContext, packed_job: bytes, job_row: bytes) -> bool
 def track(context: ApplyContext, packed_job: bytes, job_row: bytes) -> None:
     """Tracks a job whose policy limits overlap. Only its newest execution can be missing from its list."""
     unfinished.track(context, packed_job)
-    if _is_unfinished(context, newest := job_row[rows.JOB_LAST_EXECUTION]):
+    newest = job_row[rows.JOB_LAST_EXECUTION]
+    # A deferred execution that was also listed as admitted would wait for itself.
+    is_deferred = context.level >= levels.CLEANUPS and deferral.is_deferred(context, newest)
+    if _is_unfinished(context, newest) and not is_deferred:
         unfinished.add(context, packed_job, newest)
 
 
@@ -346,8 +350,7 @@ def _replace(context: ApplyContext, packed_job: bytes) -> bool:
 
 def _has_unfinished_root(context: ApplyContext, family: int) -> bool:
     root = orphan_rows.root_of(context.writer, family)
-    top = root and families.find(context.writer, root.family)
-    return bool(top and _is_unfinished(context, keys.pack_id(top.execution)))
+    return bool(root and _is_unfinished(context, keys.pack_id(orphan_rows.latest_execution(context.writer, root.run))))
 
 
 def _spawn(

@@ -53,6 +53,22 @@ def test_a_replayed_child_counts_until_its_parent_is_discarded(node: Node) -> No
     assert starts(root)
 
 
+def test_a_deferred_run_starts_although_a_further_orphan_has_appeared(node: Node) -> None:
+    root = Parent(node, every_ms=1_000, **SKIP)
+    node.fail(root.token, [root.id], permanent=True)
+    replay = command_pb2.ReplayDeadLetters(executions=keys.pack_id(root.id))
+    node.advance(1_000)
+    root.lease()
+    root.spawn(1)
+    node.do(replay)
+    (child := copy.copy(root)).lease(CHILDREN)
+    child.spawn(1)
+    node.fail(child.token, [child.id], permanent=True)
+    node.fail(root.token, [root.id], permanent=True)
+    root.run_children(1)
+    assert starts(root, 0)
+
+
 def test_replace_cancels_the_orphans(node: Node) -> None:
     root = failed_run(node, {"overlap": job_pb2.OVERLAP_POLICY_REPLACE})
     assert starts(root)

@@ -8,7 +8,7 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField, LeaseOver
-from raftsched.state.queries.children import counts_of, parent_of, some_unfinished
+from raftsched.state.queries.children import counts_of, some_unfinished
 from raftsched.state.results import Spawned
 from raftsched.store.executions import families
 from tests.unit.state.support.machines import SNOOZED, SUCCEEDED, Node, replayed
@@ -74,7 +74,7 @@ def test_children_are_listed_in_order_with_results_and_errors(node: Node) -> Non
     assert [one.position for one in parent.children(failed_only=True)] == [2]
     assert [len(parent.children(spawn=number)) for number in (1, 2, 3)] == [3, 0, 1]
     assert some_unfinished(node.machine.view(), families.spawns(node.machine.view(), parent.id), 5) == [stranger + 1]
-    assert [parent_of(node.machine.view(), stranger + by) is None for by in (-1, 0, 1)] == [False, True, False]
+    assert [families.parent_of(node.machine.view(), stranger + by) is None for by in (-1, 0, 1)] == [False, True, False]
 
 
 def test_children_keep_the_trace_context_of_their_page(node: Node) -> None:

@@ -200,6 +200,12 @@ def test_an_open_breaker_spares_tries_until_a_retried_step_succeeds(node: Node) 
     assert open_circuits(node) == []
 
 
+def test_no_completion_stands_for_a_claim_under_an_open_breaker(node: Node) -> None:
+    probe = trip_breaker(node)
+    node.do(probe.claim("reserve", uses_own_key=True))
+    node.want(Done, probe.completion("reserve", claims_next=True))
+
+
 @pytest.mark.parametrize("has_step", [True, False])
 def test_a_probe_that_sleeps_closes_the_breaker_if_it_has_finished_a_step(node: Node, has_step: bool) -> None:
     probe = trip_breaker(node)
