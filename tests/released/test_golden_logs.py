@@ -66,6 +66,7 @@ def test_golden_logs_hold_every_command_and_table_of_their_level(release: Releas
     known = set(
         table.APPLY if is_live else sealed_module("state.earlier.commands").commands_at(release.level).functions
     )
+    known -= {name for name, level in table.FIRST_LEVELS.items() if level > release.level}
     assert known - commands == ({"set_level"} if release == FIRST else set())
     assert tables == set(TABLE_NAMES[: TABLE_NAMES.index(LAST_TABLE_OF_LEVEL[release.level]) + 1])
     assert seeds >= 5

@@ -19,7 +19,7 @@ from raftsched.state.results import BulkActionCreated, Done, SessionOpened
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import counted_items, task_versions
 from raftsched.store.queues import history_rows
-from raftsched.v1 import access_pb2, bulk_pb2, execution_pb2, job_pb2, limit_pb2
+from raftsched.v1 import access_pb2, bulk_pb2, child_pb2, execution_pb2, job_pb2, limit_pb2
 from raftsched.v1.worker_pb2 import Note, OutputKind
 from tests.unit.state.support import key_writes
 from tests.unit.state.support.alerts import put_channel, put_rule
@@ -31,6 +31,7 @@ from tests.unit.state.support.named_schedules import change_command
 
 _OF_SCHEDULE = 0
 RULES = [value for value in job_pb2.DependencyRule.values() if value]
+FLOW_CALLS = ("name", "withdraw", "spawn", "cancel children", "continue", "snooze", "cancel")
 POLICIES = st.fixed_dictionaries(
     {
         "queue": st.sampled_from(QUEUES),
@@ -383,6 +384,26 @@ class AnyCommand(AnyOrder):
                 Note(output_head=output[:1], omitted_bytes=omitted_bytes, output_kind=kind, warning=output[:1])
             )
         self.node.do(command)
+
+    @precondition(lambda self: self.blocks)
+    @rule(data=st.data(), calls=st.lists(st.sampled_from(FLOW_CALLS), min_size=1, max_size=5))
+    def act_as_flow(self, data: st.DataObject, calls: list[str]) -> None:
+        """Makes the calls of a handler, whose lease may have ended."""
+        block = data.draw(st.sampled_from(self.blocks))
+        execution, token = block.executions[0], block.token
+        lease = {"execution": execution, "token": token}
+        create = create_command(due_ms=self.node.now_ms, queue=QUEUES[0])
+        commands = {
+            "name": command_pb2.SetCleanup(**lease, name="undo", create=create),
+            "withdraw": command_pb2.SetCleanup(**lease, name="undo", repeat=1),
+            "spawn": command_pb2.SpawnChildren(**lease, upload=1, last=True, create=create),
+            "cancel children": command_pb2.CancelChildren(**lease, spawn=1),
+            "continue": child_pb2.ContinueAsNewRequest(execution_id=execution, token=token, payload=b"next"),
+            "snooze": command_pb2.Fail(failures=[{**lease, "snooze": True, "retry_after_ms": 1}]),
+            "cancel": command_pb2.CancelExecution(execution=execution),
+        }
+        for call in calls:
+            self.node.do(commands[call])
 
     @rule(key=st.sampled_from(["x", "y"]), records_start=st.booleans(), data=st.data())
     def claim(self, key: str, records_start: bool, data: st.DataObject) -> None:
