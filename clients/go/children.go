@@ -81,8 +81,7 @@ func (c *call) upload(ctx context.Context, jobs iter.Seq2[JobSpec, error]) (*pb.
 		page.Concurrent = c.isConcurrent()
 		response, err := pb.NewChildServiceClient(c.e.client).SpawnChildren(ctx, page)
 		page.Offset, page.Jobs, pageBytes = page.Offset+uint32(len(page.Jobs)), nil, 0
-		var typed *Error
-		if errors.As(err, &typed) && typed.Reason == "DISKS_NEARLY_FULL" {
+		if hasFullDisks(err) {
 			return nil, snooze(err, fullDisksSnooze)
 		}
 		return response, c.clusterError(err)
@@ -111,6 +110,11 @@ func (c *call) upload(ctx context.Context, jobs iter.Seq2[JobSpec, error]) (*pb.
 	}
 	page.Last = true
 	return send()
+}
+
+func hasFullDisks(err error) bool {
+	var typed *Error
+	return errors.As(err, &typed) && typed.Reason == "DISKS_NEARLY_FULL"
 }
 
 func childJob(spec JobSpec) (*pb.Job, error) {
@@ -235,6 +239,7 @@ func (c *Children[Out]) list(ctx context.Context, failedOnly bool) iter.Seq2[*pb
 
 func (f *flow) listChildren(ctx context.Context, spawn uint32, failedOnly bool) iter.Seq2[*pb.Child, error] {
 	return paged(func(token string) ([]*pb.Child, string, error) {
+		f.forgetNextClaim()
 		page, err := pb.NewChildServiceClient(f.e.client).ListChildren(ctx, &pb.ListChildrenRequest{
 			ExecutionId: f.e.ID, Spawn: spawn, FailedOnly: failedOnly, WithResults: !failedOnly,
 			PageSize: maxPageJobs, PageToken: token,

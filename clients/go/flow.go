@@ -28,8 +28,8 @@ const (
 // worker reports it whatever the handler returns. See [EndEarly] and [Execution.Patched].
 var ErrJournalMismatch = WithClass(errors.New("the run has left its journal"), "raftsched.JournalMismatch")
 
-// flow holds the state of one run's steps, spawns, waits, cancels and patches; see docs/journal-protocol.md. The first
-// such call allocates it.
+// flow holds the state of one run's steps, spawns, waits, cancels, cleanups and patches; see docs/journal-protocol.md.
+// The first such call allocates it.
 type flow struct {
 	e       *Execution
 	reading sync.Once
@@ -48,10 +48,10 @@ type flow struct {
 	hasCallSnoozed bool
 	// used holds the spawns and steps that are in progress or have succeeded.
 	used map[callID]bool
-	// repeats counts the waits that have had an outcome, and the steps whose errors are in the journal. As in used,
-	// the keys have no repeat.
+	// repeats counts the cleanups, the waits that have had an outcome, and the steps whose errors are in the journal. As
+	// in used, the keys have no repeat.
 	repeats map[callID]uint32
-	// active counts the calls in progress. A wait overlaps with no step or spawn, and no spawn begins during a step.
+	// active counts the calls in progress. A wait or a cleanup overlaps with no other, and no spawn begins during a step.
 	active map[pb.JournalEntryType]int
 	// begun counts the steps and spawns that have begun.
 	begun uint32
@@ -74,6 +74,9 @@ type flow struct {
 	held       int
 	idle       *time.Timer
 	hasClaimed bool
+	// next is set by a step's success, and unsent from the start of an unclaimed try until its claim or completion (J23).
+	next   nextClaim
+	unsent *unsentClaim
 	// displaced is the duration of the entry that the latest sleep has taken, if an inserted sleep may have done so (J13).
 	displaced time.Duration
 	// changed is signalled when a step returns, when working decreases, and when pausing is cleared.
@@ -89,7 +92,7 @@ type flow struct {
 	endsEarly bool
 }
 
-// A call is a step, spawn, wait or cancel in progress.
+// A call is a step, spawn, wait, cancel or cleanup in progress.
 type call struct {
 	*flow
 	id callID
@@ -109,6 +112,8 @@ type call struct {
 	// pauseEnd is the end of the step's pause in place, if a later run could continue that. Closing wake ends the pause.
 	pauseEnd time.Time
 	wake     chan struct{}
+	// isUnclaimed means that the step's current try has begun without a claim (J23).
+	isUnclaimed bool
 	// turn is the place of a concurrent step's outcome in the order, or nil.
 	turn *turn
 }
@@ -165,8 +170,8 @@ func (e *Execution) stoppedBy() error {
 	return context.Cause(e.ctx)
 }
 
-// Journal yields an execution's steps, spawns, waits, cancels and patches in order, with their outcomes. An error ends
-// the sequence.
+// Journal yields an execution's steps, spawns, waits, cancels, cleanups and patches in order, with their outcomes. An
+// error ends the sequence.
 func (c *Client) Journal(ctx context.Context, executionID uint64) iter.Seq2[*pb.JournalEntry, error] {
 	return c.journal(ctx, executionID, 0)
 }
@@ -204,6 +209,7 @@ func (f *flow) read() error {
 // amend sends AmendJournal. An error ends the run.
 func (f *flow) amend(ctx context.Context, request *pb.AmendJournalRequest) (*pb.AmendJournalResponse, error) {
 	request.ExecutionId, request.Token = f.e.ID, f.e.Token
+	f.forgetNextClaim()
 	response, err := pb.NewChildServiceClient(f.e.client).AmendJournal(ctx, request)
 	if err != nil {
 		return nil, f.end(permanentIfRefused(err))
@@ -235,7 +241,7 @@ func (e *Execution) inFlow(id callID, body func(*call) error) error {
 			delete(f.used, id)
 		}
 	})
-	if !isSettled(c.entry) {
+	if !isSettled(c.entry) && id != nextRound {
 		if err := f.compareSend(c.id); err != nil {
 			return err
 		}
@@ -277,6 +283,12 @@ func (f *flow) begin(id callID) (*call, error) {
 	case entryType == stepEntry && isInner:
 		return nil, f.endLocked(Permanent(fmt.Errorf("the handler cannot call the step %q inside another step or a spawn, "+
 			"because a later run could skip it unnoticed: call it from the handler itself", id.name)))
+	case f.active[cleanupEntry] > 0 || entryType == cleanupEntry && f.hasStepOrSpawn():
+		// A later run could come to the calls in another order.
+		return nil, f.endLocked(Permanent(invalid("OnCancel", "must not overlap with another call; name the cleanups of "+
+			"concurrent steps before those begin")))
+	case id == nextRound && (f.hasStepOrSpawn() || f.active[waitEntry] > 0):
+		return nil, invalid("ContinueAsNew", "must not overlap with a step, a spawn or a wait")
 	case entryType != stepEntry && f.active[stepEntry] > 0:
 		return nil, invalid(entryNames[entryType], "is not allowed during a step, because later runs skip the step")
 	case f.active[waitEntry] > 0 || entryType == waitEntry && f.active[spawnEntry] > 0:
@@ -289,6 +301,9 @@ func (f *flow) begin(id callID) (*call, error) {
 	if id.entryType == stepEntry || id.entryType == spawnEntry {
 		f.used[id] = true
 		f.begun++
+	}
+	if id.entryType != stepEntry {
+		f.next = nextClaim{}
 	}
 	first := id
 	id.repeat = f.repeats[first]
@@ -431,8 +446,7 @@ func (f *flow) conclude(err error) error {
 		return err
 	}
 	var failures runFailures
-	var endsEarly bool
-	f.locked(func() { failures, endsEarly = f.failures, f.endsEarly })
+	f.locked(func() { failures = f.failures })
 	if err != nil {
 		var reopenedSteps []string
 		for _, request := range failures.unhandled(err) {
@@ -453,12 +467,19 @@ func (f *flow) conclude(err error) error {
 		}
 		return cmp.Or(f.checkSnooze(err, reopenedSteps), f.afterLooseSend(err))
 	}
-	if !endsEarly {
-		if err = f.read(); err == nil {
-			err = f.compare(func(time.Time) *mismatch { return f.journal.checkReturn() })
-		}
+	return f.compareReturn()
+}
+
+// compareReturn applies J6 to a run that returns or continues as new.
+func (f *flow) compareReturn() error {
+	var endsEarly bool
+	if f.locked(func() { endsEarly = f.endsEarly }); endsEarly {
+		return nil
 	}
-	return err
+	if err := f.read(); err != nil {
+		return err
+	}
+	return f.compare(func(time.Time) *mismatch { return f.journal.checkReturn() })
 }
 
 func (f *flow) hasReturned() bool {

@@ -26,10 +26,11 @@ const (
 // A Harness runs a worker's handlers in a test, without a cluster. Each call of [Task.Test] is one attempt, with the
 // real encoding, middleware and error hook. After an error, the next call is the next attempt of the same execution,
 // whatever the retry policy says. After a success or a permanent error, it begins a new execution. Each execution has a
-// journal for its steps, sleeps and patches. To test a deployment, replace Worker between two attempts.
+// journal for its steps, sleeps, cleanups and patches. To test a deployment, replace Worker between two attempts.
 //
 // A sleep, or a step's pause between two tries, ends the call with [ErrSuspended]. The next call continues after it at
-// once, and the journal's times move back as if it had passed.
+// once, and the journal's times move back as if it had passed. After [Execution.ContinueAsNew], the next call begins
+// the new round, and the round's payload replaces that call's own.
 //
 // Dedup keys last as long as the harness. [Execution.Client] records the jobs that a handler creates without checking
 // or running them, and refuses other calls. Attempts must not overlap, but the methods may be called during one.
@@ -122,7 +123,14 @@ func (h *Harness) Created() []*pb.Job {
 	return slices.Clone(h.created)
 }
 
-// Journal returns the steps, sleeps and patches of the latest execution, with their outcomes.
+// Cleanups returns the jobs that a cancel of the latest execution would start, by their names in [Execution.OnCancel].
+func (h *Harness) Cleanups() map[string]*pb.Job {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return maps.Clone(h.journal.cleanups)
+}
+
+// Journal returns the steps, sleeps, cleanups and patches of the latest execution's round, with their outcomes.
 func (h *Harness) Journal() []*pb.JournalEntry {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -150,7 +158,7 @@ func (h *Harness) run(ctx context.Context, job *pb.Job) (encoded, error) {
 		attemptCtx, cancel = context.WithTimeoutCause(attemptCtx, timeout, ErrRunTimeout)
 		defer cancel()
 	}
-	result, err := function(attemptCtx, e, slices.Clone(job.Payload))
+	result, err := function(attemptCtx, e, slices.Clone(h.journal.payload))
 	if context.Cause(attemptCtx) == ErrRunTimeout {
 		err = ErrRunTimeout
 	}
@@ -201,11 +209,11 @@ func (h *Harness) nextAttempt(job *pb.Job, logger *slog.Logger) (*Execution, err
 	if job.AtMostOnce {
 		e.grace = cmp.Or(job.AtMostOnceGrace.AsDuration(), defaultGrace)
 	}
-	var entries []*pb.JournalEntry
+	journal := harnessJournal{harnessRound: harnessRound{payload: job.Payload}, cleanups: map[string]*pb.Job{}}
 	if h.failure != nil && !h.failure.Permanent && last.Handler == e.Handler {
 		e.ID, e.JobID, e.ScheduledFor = last.ID, last.JobID, last.ScheduledFor
 		e.Attempt, e.LastProgress = last.Attempt, last.LastProgress
-		entries = h.journal.entries
+		journal = h.journal.forNextAttempt(job.Payload)
 		if h.journal.resetsAttempts {
 			e.Attempt = 1
 		}
@@ -227,8 +235,8 @@ func (h *Harness) nextAttempt(job *pb.Job, logger *slog.Logger) (*Execution, err
 			Node: step, ExecutionId: uint64(len(h.results)), State: pb.UpstreamState_UPSTREAM_STATE_SUCCEEDED,
 		})
 	}
-	e.hasEntries = len(entries) > 0
-	h.latest, h.journal = e, harnessJournal{entries: entries}
+	e.hasEntries = len(journal.entries) > 0
+	h.latest, h.journal = e, journal
 	return e, nil
 }
 
@@ -253,6 +261,15 @@ func (h *Harness) respond(method string, request, response any) error {
 			return invalid("execution_id", "cannot sleep, because its job has AtMostOnce and a handler starts again after each sleep")
 		}
 		reply = h.journal.sleep(request)
+	case *pb.SetCleanupRequest:
+		h.journal.setCleanup(request)
+		reply = &pb.SetCleanupResponse{}
+	case *pb.ContinueAsNewRequest:
+		if h.latest.grace > 0 {
+			return invalid("execution_id", "cannot continue as new, because its job has AtMostOnce and the handler would start again")
+		}
+		h.journal.next, h.journal.resetsAttempts = &harnessRound{h.journal.number + 1, request.Payload}, true
+		reply = &pb.ContinueAsNewResponse{}
 	case *pb.ClaimRequest:
 		if request.Step != nil {
 			reply = h.journal.claim(h.latest, strings.TrimPrefix(request.Key, h.latest.stepKeyPrefix()), request.Step)

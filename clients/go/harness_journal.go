@@ -10,12 +10,33 @@ import (
 	pb "raftsched/raftschedv1"
 )
 
-// harnessJournal keeps the steps, sleeps and patches of a harness's current execution, as a node would.
+// harnessJournal keeps the steps, sleeps, cleanups and patches of a harness's current execution, as a node would.
 type harnessJournal struct {
-	entries []*pb.JournalEntry
+	harnessRound
+	entries  []*pb.JournalEntry
+	cleanups map[string]*pb.Job
 	// The other fields describe the latest attempt. failed lists the steps that have failed since its last claim or sleep.
 	failed         []*pb.JournalEntry
 	resetsAttempts bool
+	// next is set if the attempt has continued as new.
+	next *harnessRound
+}
+
+type harnessRound struct {
+	// number counts the earlier rounds.
+	number  int
+	payload []byte
+}
+
+// forNextAttempt returns what the execution's next attempt finds. The test's payload applies only in the first round.
+func (j *harnessJournal) forNextAttempt(payload []byte) harnessJournal {
+	if j.next != nil {
+		return harnessJournal{harnessRound: *j.next, cleanups: j.cleanups}
+	}
+	if j.number > 0 {
+		payload = j.payload
+	}
+	return harnessJournal{harnessRound: harnessRound{j.number, payload}, entries: j.entries, cleanups: j.cleanups}
 }
 
 // entry returns a call's entry, and appends it if it is new.
@@ -53,7 +74,17 @@ func (j *harnessJournal) claim(e *Execution, name string, call *pb.StepCall) *pb
 	j.goPastFailures()
 	entry.Outcome, entry.EndTime = entryPending, nil
 	first := j.entry(callID{entryType: stepEntry, name: name})
-	return &pb.ClaimResponse{Claimed: true, StepKey: fmt.Sprintf("%s#%d", e.RunIdempotencyKey(), first.Position)}
+	return &pb.ClaimResponse{Claimed: true, StepKey: fmt.Sprintf("%s#%d.%d", e.RunIdempotencyKey(), j.number, first.Position)}
+}
+
+func (j *harnessJournal) setCleanup(request *pb.SetCleanupRequest) {
+	j.goPastFailures()
+	entry := j.entry(callID{entryType: cleanupEntry, name: request.Name, repeat: request.Repeat})
+	entry.Outcome, entry.EndTime, entry.Handler = entryDone, timestamppb.Now(), request.Cleanup.GetHandler()
+	j.cleanups[request.Name], j.resetsAttempts = request.Cleanup, true
+	if request.Cleanup == nil {
+		delete(j.cleanups, request.Name)
+	}
 }
 
 // sleep suspends the first run that reaches a sleep. For the next run, the sleep is over.

@@ -284,12 +284,9 @@ func resultFromError[T any](err error) (result T, _ error) {
 }
 
 func createRequest(handler string, payload any, options []Option) (*pb.CreateJobRequest, error) {
-	value, err := encode(payload)
+	value, err := encodePayload(payload)
 	if err != nil {
-		return nil, invalid("payload", "neither []byte, string nor JSON: %v", err)
-	}
-	if size := len(value.bytes); size > maxPayloadBytes {
-		return nil, invalid("payload", "has %d bytes, and the limit is %d: store the data elsewhere, and send its location", size, maxPayloadBytes)
+		return nil, err
 	}
 	request := &pb.CreateJobRequest{Job: &pb.Job{Handler: handler, Payload: value.bytes, ContentType: value.contentType()}}
 	for _, option := range options {
@@ -308,6 +305,17 @@ func createRequest(handler string, payload any, options []Option) (*pb.CreateJob
 		return nil, invalid("retry.max_attempts", "must be between 1, which means no retries, and %d", maxAttempts)
 	}
 	return request, nil
+}
+
+func encodePayload(payload any) (encoded, error) {
+	value, err := encode(payload)
+	if err != nil {
+		return value, invalid("payload", "neither []byte, string nor JSON: %v", err)
+	}
+	if size := len(value.bytes); size > maxPayloadBytes {
+		return value, invalid("payload", "has %d bytes, and the limit is %d: store the data elsewhere, and send its location", size, maxPayloadBytes)
+	}
+	return value, nil
 }
 
 // keepRepeatable escapes a JSON payload as json.Marshal does, in a call with a request id. The cluster compares its

@@ -10,11 +10,12 @@ import (
 )
 
 const (
-	stepEntry   = pb.JournalEntryType_JOURNAL_ENTRY_TYPE_STEP
-	spawnEntry  = pb.JournalEntryType_JOURNAL_ENTRY_TYPE_SPAWN
-	waitEntry   = pb.JournalEntryType_JOURNAL_ENTRY_TYPE_WAIT
-	cancelEntry = pb.JournalEntryType_JOURNAL_ENTRY_TYPE_CANCEL
-	patchEntry  = pb.JournalEntryType_JOURNAL_ENTRY_TYPE_PATCH
+	stepEntry    = pb.JournalEntryType_JOURNAL_ENTRY_TYPE_STEP
+	spawnEntry   = pb.JournalEntryType_JOURNAL_ENTRY_TYPE_SPAWN
+	waitEntry    = pb.JournalEntryType_JOURNAL_ENTRY_TYPE_WAIT
+	cancelEntry  = pb.JournalEntryType_JOURNAL_ENTRY_TYPE_CANCEL
+	patchEntry   = pb.JournalEntryType_JOURNAL_ENTRY_TYPE_PATCH
+	cleanupEntry = pb.JournalEntryType_JOURNAL_ENTRY_TYPE_CLEANUP
 
 	entryPending    = pb.JournalOutcome_JOURNAL_OUTCOME_PENDING
 	entryDone       = pb.JournalOutcome_JOURNAL_OUTCOME_DONE
@@ -25,6 +26,7 @@ const (
 
 var entryNames = map[pb.JournalEntryType]string{
 	stepEntry: "step", spawnEntry: "spawn", waitEntry: "wait", cancelEntry: "cancel", patchEntry: "patch",
+	cleanupEntry: "cleanup",
 }
 
 // A callID is the identity by which a handler's call finds its entry.

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"runtime"
 	"slices"
+	"time"
 
 	pb "raftsched/raftschedv1"
 )
@@ -81,13 +82,11 @@ func (c *call) attempt(ctx context.Context, t *tries, work func() (any, error)) 
 		// The handler has given the step up, perhaps for another step's error. A claim would flag that error as handled.
 		return nil, ctx.Err()
 	}
-	step := c.stepCall()
-	step.UsesOwnKey = e.isDetailed
-	// The handler's own deadline must fail the step, and not its claim.
-	claim, err := pb.NewDedupServiceClient(e.client).Claim(e.ctx, &pb.ClaimRequest{
-		Namespace: e.Namespace, Key: c.stepKey(), Token: e.Token, ExecutionId: e.ID, KeepWhileUnfinished: true,
-		Step: step,
-	})
+	claim, err := c.claim()
+	if c.isUnclaimed {
+		// A try that snoozes has no completion.
+		defer c.sendUnsentClaim()
+	}
 	if err := cmp.Or(e.stoppedBy(), permanentIfRefused(err)); err != nil {
 		return nil, c.end(err)
 	}
@@ -111,7 +110,7 @@ func (c *call) attempt(ctx context.Context, t *tries, work func() (any, error)) 
 		return nil, c.failTry(ctx, t, err, panicked, claim.IsSpared)
 	}
 	stored, err := encodeResult(value, maxStepBytes)
-	if step = c.stepCall(); err != nil {
+	if step := c.stepCall(); err != nil {
 		step.Error, step.ResultLost = recordError(err, errorDetails{}, e.client.config.tokens), true
 		return nil, c.end(cmp.Or(c.complete([]byte(jsonNull), step), c.resultLost(err)))
 	}
@@ -176,7 +175,7 @@ func (c *call) noteStepError(err error) {
 func (c *call) completeLast(result []byte, failure *pb.StepError) error {
 	order, step := c.takeNewTurn(), c.stepCall()
 	if step.Error, step.Concurrent = failure, order > 0; c.e.isDetailed {
-		step.EndOrder = order
+		step.EndOrder, step.ClaimsNext = order, failure == nil && order == 0
 	}
 	return c.complete(result, step)
 }
@@ -185,9 +184,18 @@ func (c *call) completeLast(result []byte, failure *pb.StepError) error {
 func (c *call) complete(result []byte, step *pb.StepCall) error {
 	e := c.e
 	request := &pb.CompleteRequest{Namespace: e.Namespace, Key: c.stepKey(), Token: e.Token, Result: result, Step: step}
-	if _, err := pb.NewDedupServiceClient(e.client).Complete(context.WithoutCancel(e.ctx), request); err != nil {
+	if step.IsUnclaimed = c.isUnclaimed; c.isUnclaimed {
+		c.locked(c.dropUnsentClaim)
+	}
+	response, err := pb.NewDedupServiceClient(e.client).Complete(context.WithoutCancel(e.ctx), request)
+	if err != nil {
 		return c.end(err)
 	}
+	c.locked(func() {
+		if !c.hasOverlapped() {
+			c.next = nextClaim{response.StepKeySeed, time.Now().Add(atOnce)}
+		}
+	})
 	return nil
 }
 

@@ -75,6 +75,14 @@ async def world(node: str) -> AsyncIterator[World]:
         yield World(client, node)
 
 
+@pytest.fixture
+def own_node(tmp_path: Path) -> Iterator[Cluster]:
+    """The metrics name only the first few methods that a node serves, so a shared node may lack those of a flow."""
+    with Cluster(tmp_path / "cluster", nodes=1, session_ttl_ms=10_000).running() as cluster:
+        until(lambda: (status := cluster.status(1)) and status.level == levels.HIGHEST, "the highest level")
+        yield cluster
+
+
 # With a wider scope, the idle node would use CPU time during all later tests of this process.
 @pytest.fixture(scope="package")
 def one_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:

@@ -40,3 +40,14 @@ async def test_sends_with_one_key_share_a_job(sdk: list[str], language: str, nod
 
         await client.create("hold", queue="keys", key="r", if_running="replace")
         await eventually(lambda: worker.lines[-1].startswith("stopped"), "the handler's stop")
+
+
+@rule("C17")
+@pytest.mark.cluster
+async def test_a_send_fails_while_another_tenant_has_its_key(sdk: list[str], language: str, node: str) -> None:
+    name = f"taken-{language}"
+    async with Client([node], namespace=name, timeout_s=DEADLINE_S) as client:
+        holder = await client.create("hold", queue="keys", key="a", tenant="other", payload="theirs")
+        (printed,) = await output([*sdk, "keys", name], [node])
+        assert printed.split()[:2] == ["error", "JOB_KEY_TAKEN"]
+        assert (await client.get(holder.id, linearizable=True)).payload == b"theirs"

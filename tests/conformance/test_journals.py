@@ -3,17 +3,13 @@
 import asyncio
 import itertools
 import re
-from collections import Counter
-from collections.abc import Iterator
 from contextlib import suppress
-from pathlib import Path
-from urllib.request import urlopen
 
 import pytest
 
 from raftsched.client import Client, JobFailed, RaftschedError
-from raftsched.model import levels
 from tests.cluster.harness import Cluster
+from tests.conformance.call_counts import calls_so_far
 from tests.conformance.flows.batches import each_batch, run_on_node
 from tests.conformance.flows.directed import Flow, World, held
 from tests.conformance.flows.scripts import (
@@ -32,7 +28,7 @@ from tests.conformance.flows.scripts import (
     wait,
 )
 from tests.conformance.rules import rule
-from tests.waiting import DEADLINE_S, eventually, until
+from tests.waiting import DEADLINE_S, eventually
 
 pytestmark = pytest.mark.cluster
 
@@ -40,20 +36,6 @@ GO = wait("go")
 PAY = block("try", step("card"), otherwise=[step("invoice")])
 PAY_ANYHOW = PAY | {"any": True}
 PATCH = block("patch", step("new"), name="change", otherwise=[step("old")])
-
-
-@pytest.fixture
-def own_node(tmp_path: Path) -> Iterator[Cluster]:
-    """The metrics name only the first few methods that a node serves, so a shared node may lack those of a flow."""
-    with Cluster(tmp_path / "cluster", nodes=1, session_ttl_ms=10_000).running() as cluster:
-        until(lambda: (status := cluster.status(1)) and status.level == levels.HIGHEST, "the highest level")
-        yield cluster
-
-
-def calls_so_far(cluster: Cluster) -> Counter[str]:
-    with urlopen(f"{cluster.http_url(1)}/metrics") as response:
-        found = re.findall(r'rpc_seconds_count\{[^}]*method="[^"]*?(\w+)"[^}]*\} (\d+)', response.read().decode())
-    return sum((Counter({method: int(count)}) for method, count in found), Counter())
 
 
 @pytest.mark.suite("sdks")

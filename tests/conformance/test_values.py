@@ -5,13 +5,17 @@ import json
 import uuid
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import pytest
+from pydantic import BaseModel
 
 from raftsched.client import Client, Context, Worker
 from raftsched.client.messages.results import EncodedResult
+from raftsched.client.messages.trailers import trailer_data
 from raftsched.v1 import execution_pb2
 from tests.conformance.rules import rule
 from tests.conformance.running import Program, running
@@ -30,6 +34,11 @@ CALLS = ("calls", str(int(DEADLINE_S * 1_000)))
 class Record:
     name: str
     data: bytes
+
+
+class Visit(BaseModel):
+    at: datetime
+    note: str = "none"
 
 
 class WithoutEncoding(EncodedResult):
@@ -114,6 +123,22 @@ async def test_a_value_arrives_as_it_was_sent(
             async with running([*program, *CALLS], [node]) as caller:
                 await check_payloads(caller, queue, VALUES)
                 await check_results(caller, jobs)
+
+
+@rule("V1")
+async def test_a_worker_reads_json_with_pythons_trailer(
+    worker: list[str], node: str, client: Client, queue: str
+) -> None:
+    @Worker([node], queues=[queue]).task(name="take.json", queue=queue)
+    def take(visit: Visit) -> None: ...
+
+    spec = take.prepare(Visit(at=datetime(2030, 7, 1, 9, tzinfo=ZoneInfo("Europe/Berlin")))).spec
+    async with running(worker, [node], QUEUE=queue):
+        job = await client.create_spec(spec)
+        seen = json.loads(await client.wait_result(job.id, DEADLINE_S))
+        traits = trailer_data((await client.get(job.id)).payload)
+    assert json.loads(traits) == {"visit": {"-": ["note"], "at": "Europe/Berlin"}}
+    assert seen == {"value": {"visit": {"at": "2030-07-01T09:00:00+02:00", "note": "none"}}}
 
 
 @rule("V1", "V2")

@@ -27,7 +27,7 @@ import { withAuthor } from "./schedules.js";
 import type { Batch } from "./session/batch.js";
 import { withoutBigints } from "./stringify.js";
 import type { Fixed, SendOptions, Task } from "./task.js";
-import { type Decoder, decodeResult, encodeResult } from "./values.js";
+import { type Decoder, decodeResult, encodeResult, isJson, json } from "./values.js";
 
 const MAX_PROGRESS_BYTES = 4 << 10;
 const STEP_OPTIONS: Shape<StepOptions<unknown>> = {
@@ -232,8 +232,7 @@ export class Execution {
   ): Promise<Children<R>> {
     checkType("options", options, "an object");
     const { key = "", ...settings } = options;
-    const describe = (payload: unknown) => ({ ...optionsOf(task, payload, settings), handler: task.handler });
-    return this.#flow.spawn(key, payloads, describe, task.result);
+    return this.#flow.spawn(key, payloads, (payload) => jobFor(task, payload, settings), task.result);
   }
 
   /** Like `spawn`, for children that differ in their handlers or options. `decode` reads their results. */
@@ -324,6 +323,35 @@ export class Execution {
   }
 
   /**
+   * Names a job that starts as a child if the execution is cancelled, once the handler and the other children have
+   * stopped. Another job under the same name replaces it, and `null` withdraws it. Name a cleanup before the step that
+   * it undoes, since a cancel may come during that step.
+   *
+   * Like a wait, the call must not overlap with another. Any error ends the run, so that no step follows without its
+   * cleanup.
+   *
+   * @example await execution.onCancel("refund", refund, order);
+   */
+  onCancel<P>(name: string, task: Task<P>, payload: Fixed<P>, options?: SendOptions): Promise<void>;
+  onCancel(name: string, task: null): Promise<void>;
+  onCancel(name: string, task: Task<unknown> | null, payload?: unknown, options: SendOptions = {}): Promise<void> {
+    return this.#flow.onCancel(name, task === null ? undefined : () => jobFor(task, payload, options));
+  }
+
+  /**
+   * Ends the flow's current round, and throws Suspended like a wait. The handler starts again with this payload of its
+   * own task, and with an empty journal. The job, its settings and its cleanups stay, and so do the signals that no wait
+   * has returned. It fails permanently while a child is unfinished, or has a failure that no wait has reported.
+   *
+   * @example return execution.continueAsNew(follow, { feed, cursor });
+   */
+  continueAsNew<P>(task: Task<P>, payload: Fixed<P>): Promise<never> {
+    // The job keeps its content type.
+    const needsQuotes = typeof payload === "string" && isJson(this.job.contentType);
+    return this.#flow.continueAsNew(() => jobFor(needsQuotes ? { ...task, payload: json() } : task, payload, {}));
+  }
+
+  /**
    * Declares that the handler returns on purpose before it has repeated the calls of its earlier runs.
    *
    * @example if (order.isDeleted) return execution.endEarly("deleted");
@@ -338,6 +366,11 @@ export class Execution {
   get #flow(): Flow {
     return this.#attempt.openFlow();
   }
+}
+
+function jobFor(task: Task<unknown>, payload: unknown, options: SendOptions): NewJob {
+  checkType("task", task, "an object");
+  return { ...optionsOf(task, payload, options), handler: task.handler };
 }
 
 /** The part of an attempt that the handler and the worker share. */

@@ -132,8 +132,12 @@ export function encodeResult(value: unknown, reader?: Decoder<unknown>, maxBytes
   return result;
 }
 
+export function isJson(contentType: string): boolean {
+  return /^\s*(application\/|[^;]*\+)json\s*(;|$)/i.test(contentType);
+}
+
 export function decodePayload<T>(decode: Decoder<T>, data: Uint8Array, contentType: string): T {
-  if (decode === text && /^\s*(application\/|[^;]*\+)json\s*(;|$)/i.test(contentType)) return unquoted(data) as T;
+  if (decode === text && isJson(contentType)) return unquoted(data) as T;
   return /^\s*text\//i.test(contentType) ? decodeText(decode, data, () => true) : decode(data);
 }
 

@@ -26,7 +26,7 @@ const down = (times) => failing(...Array.from({ length: times }, (_, at) => new 
 /** Runs a handler with pauses that take time, and returns its result or the report of its failure. */
 async function report(code, { journal = [], job, claimed = () => ({}), isDetailed = true, ...signals } = {}) {
   const { signal = new AbortController().signal, draining = new AbortController().signal } = signals;
-  const cluster = testCluster(new Map(), journal, false);
+  const cluster = testCluster({ keys: new Map(), journal }, false);
   const flow = new Flow({
     execution: { id: 1n, jobId: 1n, token: 1n, runIdempotencyKey: "1@0", job: { ...job }, signal, draining },
     cluster: { ...cluster, claim: async (request) => ({ ...(await cluster.claim(request)), ...claimed() }) },

@@ -39,6 +39,14 @@ def spawn(key: str, *flows: str) -> Action:
     return {"do": "spawn", "name": key, "names": flows}
 
 
+def on_cancel(name: str, flow: str | None, delay_ms: int = 0) -> Action:
+    return {"do": "cleanup", "name": name, "names": [flow] if flow else [], "ms": delay_ms}
+
+
+def continue_as(flow: str, handler: str = HANDLER) -> Action:
+    return {"do": "continue", "name": handler, "id": flow}
+
+
 def wait(*signals: str, **options: int) -> Action:
     return {"do": "wait", **({"names": signals} if signals else {}), **options}
 

@@ -162,6 +162,17 @@ func (r *run) act(ctx context.Context, a action) (err error) {
 		r.notes = append(r.notes, all...)
 	case "cancel":
 		return r.children.Cancel(ctx)
+	case "cleanup":
+		var job raftsched.JobSpec
+		if len(a.Names) > 0 {
+			job = raftsched.NewTask[string, []string](r.e.Handler, raftsched.Queue(r.e.Queue)).Spec(a.Names[0])
+		}
+		if a.Ms > 0 {
+			job.Options = append(job.Options, raftsched.After(a.duration()))
+		}
+		return r.e.OnCancel(ctx, a.Name, job)
+	case "continue":
+		return r.e.ContinueAsNew(ctx, raftsched.JobSpec{Handler: a.Name, Payload: a.ID})
 	case "try":
 		return r.try(ctx, a)
 	case "undo":

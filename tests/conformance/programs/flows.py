@@ -10,12 +10,15 @@ without empty ones. It serves the queue in QUEUE.
 | ask | asks for its "id" | the answer |
 | step | runs "body" and asks for its "id", in the step "name" | the answer |
 | step, with "tries" | the same, with a retry policy of that many attempts and a first backoff of "ms" | the answer |
+| step, with "finishes" | the same, but ignores a cancel in Python too | the answer |
 | sleep | sleeps for "ms", with any "name"; with "until", until the time that is "ms" from now | |
 | dedup | asks for its "id", under the default deduplication key | |
 | send | creates a job of the handler "name" in the default queue, with any request "id" | |
 | spawn | spawns the flows in "names" under the key "name", with this run's handler | |
 | wait | waits for children, with "fast" and "allow", or for the signals in "names"; "ms" is a timeout | the value |
 | results, cancel | uses the latest spawn | the children's notes |
+| cleanup | names the flow in "names" as the cleanup "name", with any delay "ms"; without one, withdraws it | |
+| continue | continues as new with the flow "id", as a job of the handler "name" | |
 | try | runs "body"; after a decline, a timeout, a failed child, or with "any" any error, runs "otherwise" | the error |
 | undo | runs "body"; after any error, runs "otherwise" outside the `except` block, and raises the error | |
 | if, patch | runs "body" if "name" is the last note, or a patch that applies; else "otherwise" | |
@@ -126,6 +129,14 @@ class Run:
             case "step" if "tries" in action:
                 policy = RetryPolicy(max_attempts=action["tries"], initial_backoff=action["ms"] / 1000)
                 self._note(await context.with_retry(policy).astep(name, self._work, body, action["id"]))
+            case "step" if "finishes" in action:
+                self._note(await context.astep(name, self._finish, action["id"]))
+            case "cleanup":
+                delay = {"delay": action["ms"] / 1000} if action["ms"] else {}
+                jobs = [JobSpec(HANDLER, payload=flow, queue=context.queue, **delay) for flow in action["names"]]
+                await context.aon_cancel(name, jobs[0] if jobs else None)
+            case "continue":
+                await context.acontinue_as_new(JobSpec(name, payload=action["id"]))
             case "sleep":
                 await self._sleep(action)
             case "dedup":
@@ -163,6 +174,13 @@ class Run:
     async def _work(self, body: list[dict], question: str) -> str | None:
         await Run(self._context, self._ask).run(body)
         return await self.answer(question)
+
+    async def _finish(self, question: str) -> str | None:
+        answer = asyncio.create_task(self.answer(question))
+        try:
+            return await asyncio.shield(answer)
+        except asyncio.CancelledError:
+            return await answer
 
     async def _sleep(self, action: dict) -> None:
         options = {"name": action["name"]} if action["name"] else {}

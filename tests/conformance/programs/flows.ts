@@ -10,6 +10,7 @@ import {
   PermanentError,
   RetryAfter,
   Snooze,
+  task,
   text,
   WaitTimeout,
   Worker,
@@ -108,6 +109,13 @@ class Run {
       }
       case "cancel":
         return this.#children.cancel();
+      case "cleanup": {
+        const { handler, queue } = execution.job;
+        if (!names.length) return execution.onCancel(name, null);
+        return execution.onCancel(name, task(handler, { payload: text, queue }), names[0], ms ? { delayMs: ms } : {});
+      }
+      case "continue":
+        return execution.continueAsNew(task(name, { payload: text }), id);
       case "try":
         return this.run(body).catch((error) => {
           const caught = CAUGHT.find(([, type]) => error instanceof type);

@@ -1,4 +1,4 @@
-/** The spawns, waits, sleeps and patches of one run of a handler, and the checks at its end. */
+/** The spawns, waits, sleeps, patches, cleanups and rounds of one run of a handler, and the checks at its end. */
 
 import { status } from "@grpc/grpc-js";
 import type { NewJob } from "../client.js";
@@ -11,14 +11,14 @@ import {
   JournalEntryType as Type,
   WaitOutcome,
 } from "../gen/raftsched/v1/child_pb.js";
-import { duration } from "../job-options.js";
+import { duration, jobOf } from "../job-options.js";
 import { checkOptions, checkType } from "../options.js";
 import { type Decoder, decodeStored } from "../values.js";
 import { Children, failureOfWait, type Items, pagesOf } from "./children.js";
 import { identityOf } from "./journal.js";
 import { scopeIn, within } from "./nesting.js";
 import type { Overlap } from "./overlaps.js";
-import { checkName, lateCall, permanentIf, Run, type RunSettings } from "./run.js";
+import { checkName, lateCall, outcomeOfRefusal, permanentIf, Run, type RunSettings } from "./run.js";
 import { type SleepEnd, type SleepOptions, Sleeps } from "./sleeps.js";
 import { Steps } from "./steps.js";
 import type { Finality } from "./unhandled.js";
@@ -44,7 +44,7 @@ export class Flow {
   #uploads = 0;
   /** The next wait for children covers the spawns with afterSpawn < number <= throughSpawn. */
   readonly #spawns = { afterSpawn: 0, throughSpawn: 0 };
-  /** Counts the waits that have had an outcome, by what they waited for. */
+  /** Counts the cleanups, and the waits that have had an outcome, by their identities without `repeat`. */
   readonly #repeats = new Map<string, number>();
   readonly #patches = new Map<string, Promise<boolean>>();
 
@@ -132,6 +132,40 @@ export class Flow {
     return applies;
   }
 
+  /** Applies rule J21. */
+  onCancel(name: string, describe?: () => NewJob): Promise<void> {
+    const run = this.#run;
+    return this.#alone("onCancel", async () => {
+      checkName("cleanup", name);
+      const cleanup = describe && encoded(describe());
+      const identity = identityOf({ type: Type.CLEANUP, name });
+      const repeat = this.#repeats.get(identity) ?? 0;
+      this.#repeats.set(identity, repeat + 1);
+      if ((await run.reach({ type: Type.CLEANUP, name, repeat })).settled) return;
+      run.unclaimed.onRequest();
+      // It is sent even after a cancel, since the step before it may have taken effect.
+      await run.settings.cluster
+        .call(ChildService.method.setCleanup, { ...run.lease, name, repeat, cleanup })
+        .catch((error) => Promise.reject(outcomeOfRefusal(error)));
+      run.journal.onRecorded();
+    });
+  }
+
+  /** Applies rule J22. */
+  continueAsNew(describe: () => NewJob): Promise<never> {
+    const run = this.#run;
+    return this.#alone("continueAsNew", async () => {
+      const { handler, payload } = encoded(describe());
+      const own = run.settings.execution.job.handler;
+      if (handler !== own) throw invalid("task", `is "${handler}"; a flow continues with its own task, "${own}"`);
+      run.settings.onCall?.();
+      run.endIfListFailed();
+      await this.#checkReturn("continued as new");
+      await run.call(ChildService.method.continueAsNew, { ...run.lease, payload });
+      throw new Suspended();
+    });
+  }
+
   /** Ends a run whose handler has returned. Rejects with the error that replaces the result, if there is one. */
   async onReturn(): Promise<void> {
     const run = this.#run;
@@ -140,10 +174,15 @@ export class Flow {
     }
     await this.#close();
     if (run.ended) throw run.ended;
+    await this.#checkReturn("returned");
+  }
+
+  async #checkReturn(action: string): Promise<void> {
+    const run = this.#run;
     if (this.endsEarly) return;
     await run.read();
     const skipped = run.journal.skippedByReturn();
-    if (skipped) throw run.endAsMismatch(skipped, "returned", "declare an early return with endEarly()");
+    if (skipped) throw run.endAsMismatch(skipped, action, "declare an early return with endEarly()");
   }
 
   /** Ends a run whose handler has thrown. Resolves to the error to report, and never rejects. */
@@ -239,6 +278,14 @@ export class Flow {
     return waiting;
   }
 
+  /** Runs a call that overlaps with no other, like a wait, and whose every error ends the run. */
+  #alone<T>(method: string, body: () => Promise<T>): Promise<T> {
+    const calling = this.#during("wait", method, body).catch((error) => Promise.reject(this.#run.end(error)));
+    // The worker reports that error, so a missing `await` must not end the process.
+    calling.catch(() => {});
+    return calling;
+  }
+
   /** Returns the entry of a wait that is over, or throws WaitTimeout or Suspended. */
   async #outcomeOf(target: WaitTarget, { timeoutMs }: WaitOptions, event: string): Promise<JournalEntry> {
     const identity = identityOf({ type: Type.WAIT, ...target });
@@ -277,6 +324,10 @@ export class Flow {
       throw permanentIf(status.INVALID_ARGUMENT, error);
     }
   }
+}
+
+function encoded({ handler, ...settings }: NewJob) {
+  return jobOf(handler, settings, false);
 }
 
 /** Returns what to report for an error that comes from this failure, so that the job is not retried. */

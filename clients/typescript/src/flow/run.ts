@@ -12,6 +12,7 @@ import type { JobKind } from "../gen/raftsched/v1/worker_pb.js";
 import { AnswerOrder } from "./answer-order.js";
 import { type Call, describe, isSettled, Journal } from "./journal.js";
 import { Overlaps } from "./overlaps.js";
+import { Unclaimed } from "./unclaimed.js";
 import { Unhandled } from "./unhandled.js";
 
 const MAX_NAME = 150;
@@ -25,7 +26,7 @@ export interface Cluster extends Pick<Client, "call"> {
     request: MessageInitShape<typeof ClaimRequestSchema>,
     signal: AbortSignal,
   ): Promise<Pick<ClaimResponse, "claimed" | "completed" | "result" | "stepKey" | "isSpared">>;
-  complete(request: MessageInitShape<typeof CompleteRequestSchema>): Promise<unknown>;
+  complete(request: MessageInitShape<typeof CompleteRequestSchema>): Promise<{ stepKeySeed: string }>;
 }
 
 export interface RunSettings {
@@ -69,17 +70,20 @@ export class Run {
   readonly failedLists = new Map<string, unknown>();
   readonly overlaps = new Overlaps();
   readonly unhandled = new Unhandled();
+  readonly unclaimed: Unclaimed;
   #reading?: Promise<void>;
   /** Aborts when the run is ended or abandons its steps. The first pause makes it. */
   #over?: AbortController;
 
   constructor(readonly settings: RunSettings) {
     this.lease = { executionId: settings.execution.id, token: settings.execution.token };
+    this.unclaimed = new Unclaimed(settings.execution.runIdempotencyKey);
   }
 
   /** A call without an answer ends the run, because it may have taken effect (rule J4). */
   readonly call: Client["call"] = (method, request) => {
     const { signal } = this.settings.execution;
+    this.unclaimed.onRequest();
     return this.settings.cluster.call(method, request, { signal }).catch((error) => {
       throw signal.aborted || isUnanswered(error) ? this.end(error) : outcomeOfRefusal(error);
     });
@@ -133,7 +137,7 @@ export class Run {
     this.settings.onCall?.();
     const isNewStage = call.type !== JournalEntryType.STEP && call.type !== JournalEntryType.PATCH;
     if (isNewStage) this.unhandled.onCall();
-    for (const error of this.failedLists.values()) throw this.end(this.afterLooseSend(error));
+    this.endIfListFailed();
     await this.read();
     const entry = this.journal.reach(call);
     if (entry && isSettled(entry)) return { entry, settled: entry };
@@ -147,6 +151,10 @@ export class Run {
     if (call.type === JournalEntryType.WAIT && this.looseSend !== undefined) throw this.endForLooseSend();
     if (isNewStage) this.settings.onAttemptsReset?.();
     return { entry };
+  }
+
+  endIfListFailed(): void {
+    for (const error of this.failedLists.values()) throw this.end(this.afterLooseSend(error));
   }
 
   /** Applies rule J7 to a run that has left its journal. */
@@ -191,7 +199,7 @@ export class Run {
   }
 }
 
-export function checkName(kind: "step" | "patch" | "sleep", name: string): void {
+export function checkName(kind: "step" | "patch" | "sleep" | "cleanup", name: string): void {
   if (typeof name !== "string" || !name || [...name].length > MAX_NAME) {
     throw new PermanentError(`a ${kind}'s name must have 1 to ${MAX_NAME} characters`);
   }

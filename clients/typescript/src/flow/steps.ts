@@ -1,4 +1,4 @@
-/** Runs the steps of one run, or answers them from the journal, by rules J3 to J6, J14, J16, J19 and J20. */
+/** Runs the steps of one run, or answers them from the journal, by rules J3 to J6, J14, J16, J19, J20 and J23. */
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { isUint8Array } from "node:util/types";
@@ -56,6 +56,8 @@ interface Step {
   isLeftBehind?: true;
   /** Set when the step must begin no further try (rule J19). */
   givesUp?: true;
+  /** Whether the current try has begun without a claim (rule J23). */
+  isUnclaimed?: boolean;
   /** Ends the current pause in place. */
   wake?: AbortController;
 }
@@ -341,6 +343,18 @@ export class Steps {
   }
 
   async #perform(step: Step, entry?: JournalEntry): Promise<Uint8Array | Interruption> {
+    try {
+      return await this.#claimAndCall(step, entry);
+    } finally {
+      if (step.isUnclaimed) {
+        // A try that snoozes has no completion.
+        await this.run.unclaimed.claimNow();
+        this.run.unclaimed.end();
+      }
+    }
+  }
+
+  async #claimAndCall(step: Step, entry?: JournalEntry): Promise<Uint8Array | Interruption> {
     const { run } = this;
     if (entry?.concurrent) step.overlap.concurrent = true;
     const { completed, result, stepKey, isSpared } = await this.#claim(step, entry);
@@ -407,7 +421,10 @@ export class Steps {
       await this.#complete(step, { error: storeError(error), resultLost: true });
       throw this.run.end(error);
     }
-    await this.run.order.stored(step.overlap.concurrent, (endOrder) => this.#complete(step, { result, endOrder }));
+    const { concurrent } = step.overlap;
+    await this.run.order.stored(concurrent, (endOrder) =>
+      this.#complete(step, { result, endOrder, claimsNext: !concurrent }),
+    );
     return result;
   }
 
@@ -420,9 +437,19 @@ export class Steps {
   async #claim(step: Step, entry?: JournalEntry): ReturnType<Cluster["claim"]> {
     const { cluster, execution, hasDetailedJournals } = this.run.settings;
     const call = this.#requestOf(step, { usesOwnKey: hasDetailedJournals });
+    const { unclaimed } = this.run;
+    const send = () =>
+      cluster.claim({ ...call, executionId: execution.id, keepWhileUnfinished: true }, execution.signal);
+    const stepKey = entry || step.repeat || step.overlap.concurrent ? undefined : unclaimed.begin(step.name, send);
+    step.isUnclaimed = !!stepKey;
+    unclaimed.onRequest();
     try {
-      const request = { ...call, executionId: execution.id, keepWhileUnfinished: true };
-      const claim = await cluster.claim(request, execution.signal);
+      // If another step's claim came later, it would flag this step's failure as handled.
+      const earlier = !stepKey && unclaimed.claimNow();
+      if (earlier) await earlier;
+      const claim = stepKey
+        ? { claimed: true, completed: false, result: new Uint8Array(), stepKey, isSpared: false }
+        : await send();
       if (!claim.claimed && !claim.completed) throw new KeyBusy(call.key);
       this.run.journal.onRecorded(entry);
       this.#hasClaimed = true;
@@ -435,9 +462,11 @@ export class Steps {
   /** A step is completed even if the handler was stopped, so that its work is not repeated. */
   async #complete(step: Step, { result, error, resultLost, ...details }: Completion): Promise<void> {
     const { cluster, hasDetailedJournals, onAttemptsReset } = this.run.settings;
-    const fields = { error, resultLost, ...(hasDetailedJournals && details) };
+    const fields = { error, resultLost, isUnclaimed: step.isUnclaimed, ...(hasDetailedJournals && details) };
+    if (step.isUnclaimed) this.run.unclaimed.end();
     try {
-      await cluster.complete({ ...this.#requestOf(step, fields), result });
+      const { stepKeySeed } = await cluster.complete({ ...this.#requestOf(step, fields), result });
+      if (!step.overlap.concurrent) this.run.unclaimed.onCompleted(stepKeySeed);
     } catch (refusal) {
       throw this.run.end(refusal);
     }
@@ -457,6 +486,7 @@ interface Completion {
   resultLost?: true;
   isRetried?: true;
   endOrder?: number;
+  claimsNext?: boolean;
 }
 
 /** Returns the signal of the sleeps between the step's tries. */

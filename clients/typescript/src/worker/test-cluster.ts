@@ -1,4 +1,4 @@
-/** Keeps dedup keys, steps, sleeps and patches in memory, as a cluster does for one attempt. */
+/** Keeps dedup keys, steps, sleeps, cleanups and patches in memory, as a cluster does for one attempt. */
 
 import { createHash } from "node:crypto";
 import { create } from "@bufbuild/protobuf";
@@ -10,16 +10,32 @@ import {
   type AmendJournalRequest,
   type CheckWaitRequest,
   ChildService,
+  type ContinueAsNewRequest,
   type JournalEntry,
   JournalEntrySchema,
   JournalOutcome as Outcome,
+  type SetCleanupRequest,
   SleepSchema,
   StepErrorSchema,
   JournalEntryType as Type,
   WaitOutcome,
 } from "../gen/raftsched/v1/child_pb.js";
+import { type Job, JobSchema } from "../gen/raftsched/v1/job_pb.js";
 
-export function testCluster(keys: Map<string, Uint8Array>, journal: JournalEntry[], atMostOnce: boolean): Cluster {
+/** What outlasts an attempt. */
+interface Stored {
+  runKey: string;
+  keys: Map<string, Uint8Array>;
+  journal: JournalEntry[];
+  cleanups: Map<string, Job>;
+  onContinue(payload: Uint8Array): void;
+}
+
+/** By an execution's journal, the number of its earlier rounds. */
+const rounds = new WeakMap<JournalEntry[], number>();
+
+export function testCluster({ runKey, keys, journal, cleanups, onContinue }: Stored, atMostOnce: boolean): Cluster {
+  const round = rounds.get(journal) ?? 0;
   const byIdentity = new Map(journal.map((entry) => [identityOf(entry), entry]));
   /** The steps that have failed since this attempt last began a step or a sleep. */
   const failed: JournalEntry[] = [];
@@ -66,10 +82,31 @@ export function testCluster(keys: Map<string, Uint8Array>, journal: JournalEntry
     return { outcome: WaitOutcome.DONE, entry };
   }
 
+  function setCleanup({ name, repeat, cleanup }: SetCleanupRequest) {
+    for (const entry of failed.splice(0)) entry.handled = true;
+    const fields = { outcome: Outcome.DONE, handler: cleanup?.handler ?? "", endTime: timestampFromMs(++lastEndMs) };
+    Object.assign(entryOf({ type: Type.CLEANUP, name, repeat }), fields);
+    if (cleanup) cleanups.set(name, create(JobSchema, cleanup));
+    else cleanups.delete(name);
+    return {};
+  }
+
+  function continueAsNew({ payload }: ContinueAsNewRequest) {
+    if (atMostOnce)
+      throw invalid("atMostOnce", "such a job cannot continue as new, because its handler would start again");
+    for (const key of keys.keys()) if (key.startsWith(`${runKey}/step/`)) keys.delete(key);
+    journal.length = 0;
+    rounds.set(journal, round + 1);
+    onContinue(payload);
+    return {};
+  }
+
   return {
     async call({ name }, request) {
       if (name === ChildService.method.getJournal.name) return { entries: structuredClone(journal) } as never;
       if (name === ChildService.method.amendJournal.name) return amend(request as object) as never;
+      if (name === ChildService.method.setCleanup.name) return setCleanup(request as never) as never;
+      if (name === ChildService.method.continueAsNew.name) return continueAsNew(request as never) as never;
       const wait = request as object as CheckWaitRequest;
       if (name === ChildService.method.checkWait.name && isSleep(wait.signal ?? "")) return sleep(wait) as never;
       throw new Error(`${name} needs a cluster: test this handler against \`raftsched dev\``);
@@ -80,7 +117,7 @@ export function testCluster(keys: Map<string, Uint8Array>, journal: JournalEntry
         for (const entry of failed.splice(0)) entry.handled = true;
         recordStep(key, step, value ? { outcome: Outcome.DONE, value } : { outcome: Outcome.PENDING });
       }
-      const stepKey = step?.usesOwnKey ? stepKeyOf(key) : "";
+      const stepKey = step?.usesOwnKey ? stepKeyOf(key, round) : "";
       return { claimed: !value, completed: !!value, result: value ?? new Uint8Array(), stepKey, isSpared: false };
     },
     async complete({ key = "", result, step }) {
@@ -90,13 +127,14 @@ export function testCluster(keys: Map<string, Uint8Array>, journal: JournalEntry
       if (outcome !== Outcome.FAILED) keys.set(key, value);
       if (step)
         recordStep(key, step, { outcome, value, error, endOrder: step.endOrder ?? 0, handled: !!step.isRetried });
+      return { stepKeySeed: "" };
     },
   };
 }
 
-function stepKeyOf(claimedKey: string): string {
+function stepKeyOf(claimedKey: string, round: number): string {
   return claimedKey.replace(
     /\/step\/.*/s,
-    (name) => `-${createHash("sha256").update(name).digest("hex").slice(0, 16)}`,
+    (name) => `-${createHash("sha256").update(`${round}${name}`).digest("hex").slice(0, 16)}`,
   );
 }

@@ -9,6 +9,7 @@ import { Shutdown, Snooze, unwrapFinal, unwrapShutdown } from "../failures.js";
 import { Flow } from "../flow/flow.js";
 import { withDefault } from "../flow/step-retries.js";
 import type { JournalEntry } from "../gen/raftsched/v1/child_pb.js";
+import type { Job } from "../gen/raftsched/v1/job_pb.js";
 import { LeaseBatchSchema, UpstreamState } from "../gen/raftsched/v1/worker_pb.js";
 import { encodePayload, retryOf } from "../job-options.js";
 import { checkOptions, type Shape } from "../options.js";
@@ -32,8 +33,12 @@ export interface TestOptions {
   upstreams?: Record<string, unknown>;
   /** The completed dedup keys. Pass the same map to several attempts, and they share their keys. */
   keys?: Map<string, Uint8Array>;
-  /** Receives the steps, sleeps and patches. Attempts that get the same array are runs of one execution. */
+  /** Receives the steps, sleeps, cleanups and patches. Attempts that get the same array are runs of one execution. */
   journal?: JournalEntry[];
+  /** Holds the jobs that a cancel would start, by their names in `onCancel`. Pass it to all runs of an execution. */
+  cleanups?: Map<string, Job>;
+  /** Is called with the payload of `continueAsNew`, which empties `journal`. Pass both to the next attempt. */
+  onContinue?: (payload: unknown) => void;
   signal?: AbortSignal;
   draining?: AbortSignal;
   /** Becomes `execution.client`. It needs only the methods that the handler calls. */
@@ -51,6 +56,8 @@ const TEST_OPTIONS: Shape<TestOptions> = {
   upstreams: "an object",
   keys: "an object",
   journal: "a list",
+  cleanups: "an object",
+  onContinue: "a function",
   signal: "an AbortSignal",
   draining: "an AbortSignal",
   client: "an object",
@@ -60,7 +67,7 @@ const TEST_OPTIONS: Shape<TestOptions> = {
 
 /** Returns an Execution that needs no cluster, for a test that calls a handler's function directly. */
 export function testExecution(options: TestOptions = {}): Execution {
-  return runOf({ handler: "test", defaults: {} }, "", options).execution;
+  return runOf({ handler: "test", defaults: {}, payload: json() }, "", options).execution;
 }
 
 export async function testAttempt<R>(
@@ -91,7 +98,7 @@ export async function testAttempt<R>(
 }
 
 function runOf(
-  { handler, defaults }: Pick<Task<unknown>, "handler" | "defaults">,
+  { handler, defaults, payload: decode }: Pick<Task<unknown>, "handler" | "defaults" | "payload">,
   contentType: string,
   options: TestOptions,
   handlers?: Handlers,
@@ -127,8 +134,11 @@ function runOf(
     upstreams: [{ executionId: 1n, executions: upstreams }],
     progress: options.lastProgress === undefined ? {} : { 1: { value: encode(options.lastProgress, json()).data } },
   });
+  const { keys = new Map(), journal = [], cleanups = new Map() } = options;
+  const onContinue = (payload: Uint8Array) => options.onContinue?.(decode(payload));
+  const runKey = `1@${batch.scheduledForMs[0]}`;
   const backend: Backend = {
-    ...testCluster(options.keys ?? new Map(), options.journal ?? [], !!atMostOnce),
+    ...testCluster({ runKey, keys, journal, cleanups, onContinue }, !!atMostOnce),
     get client() {
       if (!options.client) throw invalid("client", "the handler uses execution.client, so the test must pass one");
       return options.client as Client;
