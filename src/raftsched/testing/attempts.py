@@ -45,6 +45,13 @@ class Ran:
         return json.loads(self.result)
 
 
+async def in_other_thread(function: Callable[[], Any]) -> Any:
+    """If asgiref is loaded, it chooses the thread, because Django keeps an asynchronous test's transaction there."""
+    if asgiref := sys.modules.get("asgiref.sync"):
+        return await asgiref.sync_to_async(function)()
+    return await asyncio.to_thread(function)
+
+
 class HandlerCall:
     """A pending call of a handler.
 
@@ -85,12 +92,8 @@ class HandlerCall:
             finally:
                 self.cancel = lambda: None
                 task.cancel()
-        elif asgiref := sys.modules.get("asgiref.sync"):
-            # If asgiref is loaded, it chooses the thread, because Django keeps an asynchronous test's transaction in
-            # that thread.
-            await asgiref.sync_to_async(self.make)()
         else:
-            await asyncio.to_thread(self.make)
+            await in_other_thread(self.make)
 
     async def outcome(self, made: asyncio.Event) -> object:
         """Waits until `made` is set, then returns or raises as the handler did.

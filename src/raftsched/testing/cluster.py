@@ -22,10 +22,12 @@ from raftsched.client.transport import stand_in
 from raftsched.client.transport.loop_thread import LoopThread
 from raftsched.client.types.values import Job
 from raftsched.client.worker.app import App
+from raftsched.client.worker.flow_check import FlowCheck, check_flows
 from raftsched.client.worker.internals import WorkerInternals
 from raftsched.client.worker.output import copy_logs, copy_prints
-from raftsched.testing.attempts import HandlerCall, Ran
+from raftsched.testing.attempts import HandlerCall, Ran, in_other_thread
 from raftsched.testing.channel import LocalChannel
+from raftsched.testing.checks import check_in_this_thread
 from raftsched.testing.node import ADDRESS, LocalNode
 from raftsched.testing.real_time import with_real_time
 from raftsched.testing.work_loop import WorkLoop
@@ -122,6 +124,32 @@ class LocalCluster:
             if WorkerInternals(worker).has_schedules:
                 worker.register_schedules()
             self._workers.append(worker)
+
+    def replace_worker(self, old: App, new: App) -> None:
+        """Deploys other code: adds `new`, and stops `old`. Jobs and flows stay as they are. Raises InvalidField."""
+        self._check_idle()
+        if old not in self._workers:
+            raise InvalidField("is not a worker of this cluster: use add_worker for the first", field="old")
+        self.add_worker(new)
+        if old is not new:
+            self._workers.remove(old)
+
+    def check_flows(self, worker: App) -> FlowCheck:
+        """Says which unfinished flows the worker's code would fail, as `raftsched worker --check-flows` does.
+
+        The worker need not have been added. The check calls no step, and changes nothing. Raises InvalidField.
+        """
+        require(worker, App, "worker")
+        self._check_idle()
+        if asyncio._get_running_loop() is not None:
+            raise RuntimeError("an asynchronous test awaits acheck_flows")
+        return check_in_this_thread(worker)
+
+    async def acheck_flows(self, worker: App) -> FlowCheck:
+        """`check_flows` for asynchronous tests."""
+        require(worker, App, "worker")
+        self._check_idle()
+        return await check_flows(worker, in_thread=in_other_thread)
 
     def jobs(self, handler: str | Task[..., Any] = "") -> list[Job]:
         """Returns the jobs of all namespaces, or those of one handler, oldest first. Finished jobs are included."""

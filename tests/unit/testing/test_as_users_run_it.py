@@ -1,6 +1,7 @@
 """The fixture, the manual's examples and Django's TestCase, each in a separate project and process."""
 
 import re
+import shutil
 import sys
 from pathlib import Path
 
@@ -82,6 +83,12 @@ def test_the_examples_of_the_manual_pass(tmp_path: Path) -> None:
     for source, name in examples:
         (tmp_path / name).write_text(source)
     assert f"{page.count('def test_')} passed" in run_pytest(tmp_path)
+
+
+@pytest.mark.suite("long")
+def test_the_tests_of_the_order_example_pass(tmp_path: Path) -> None:
+    project = shutil.copytree(ROOT / "examples" / "orders", tmp_path / "orders")
+    assert re.search(r"^\d\d passed in", run_pytest(project), re.MULTILINE)
 
 
 @pytest.mark.suite("long")

@@ -89,7 +89,8 @@ def _memory_limit(_context: click.Context, _option: click.Parameter, size: str |
     "--handler",
     "handlers",
     multiple=True,
-    help="With --http: a handler to serve; repeat for several.  [default: all of --queue]",
+    help="With --http: a handler to serve. With --check-flows: one to check, or a pattern such as 'shop.*'. Repeat for "
+    "several.  [default: all of --queue]",
 )
 @click.option(
     "--http-header",
@@ -153,6 +154,12 @@ def _memory_limit(_context: click.Context, _option: click.Parameter, size: str |
 @click.option(
     "--register-schedules", is_flag=True, help="Register the tasks' schedules and exit, without running jobs."
 )
+@click.option(
+    "--check-flows",
+    is_flag=True,
+    help="Name the unfinished flows that this code would fail, and exit. It calls no step and changes nothing.",
+)
+@click.option("--json", "as_json", is_flag=True, help="With --check-flows: print the result as one JSON document.")
 @click.option("--reload", is_flag=True, help="For development: restart when a Python file in this directory changes.")
 @click.option("--trace", is_flag=True, help="Export a span for each attempt; see docs/traces.md.")
 @click.option("--log-format", type=Keyword(LOG_FORMATS), default="text", show_default=True, help="Format of log lines.")
@@ -178,6 +185,8 @@ def worker(
     max_jobs_per_process: int | None,
     max_memory: int | None,
     register_schedules: bool,
+    check_flows: bool,
+    as_json: bool,
     reload: bool,
     trace: bool,
     log_format: str,
@@ -206,6 +215,7 @@ def worker(
       raftsched worker mail:app
       raftsched worker mail:app --reload
       raftsched worker mail:app --register-schedules
+      raftsched worker mail:app --check-flows
       raftsched worker mail:app --node 10.0.0.1:7100 --node 10.0.0.2:7100 --queue mail --concurrency 500
       raftsched worker mail:app --namespace staging
       raftsched worker --shell --queue shell
@@ -213,11 +223,13 @@ def worker(
 
     \b
     Exit codes: 0 stopped by a signal or schedules registered, 1 the cluster refused it or it failed, 2 wrong usage.
+    With --check-flows: 0 all flows passed, 1 a flow would fail or could not be checked, 5 no node responds.
     """
-    with surviving_sighup(), exit_on_failure(as_json=False):
+    connection = chosen_connection(nodes, as_json=as_json)
+    with surviving_sighup(), exit_on_failure(as_json=check_flows and connection.as_json):
         if bool(application) + shell + (url is not None) != 1:
             raise Failure("give either MODULE:APP or --shell or --http URL", exit_code=USAGE)
-        if url is None and (handlers or headers or timeout_ms is not None):
+        if url is None and ((handlers and not check_flows) or headers or timeout_ms is not None):
             raise Failure("--handler, --http-header and --http-timeout go with --http URL", exit_code=USAGE)
         if not shell and (env_files or user_env_dir or state_dir or drain_in_background):
             options = "--env-file, --user-env-dir, --state-dir and --drain-in-background"
@@ -228,6 +240,11 @@ def worker(
             raise Failure("--max-jobs-per-process and --max-memory go with MODULE:APP", exit_code=USAGE)
         if register_schedules and (reload or not application):
             raise Failure("--register-schedules goes with MODULE:APP, and without --reload", exit_code=USAGE)
+        if check_flows and (reload or register_schedules or not application):
+            problem = "--check-flows goes with MODULE:APP, and without --reload or --register-schedules"
+            raise Failure(problem, exit_code=USAGE)
+        if as_json and not check_flows:
+            raise Failure("--json goes with --check-flows; for logs, use --log-format json", exit_code=USAGE)
         if shell and system.IS_WINDOWS:
             raise Failure(f"--shell {system.NEEDS_POSIX}", exit_code=USAGE)
         if stuck_after_ms == 0:
@@ -244,13 +261,36 @@ def worker(
                 exit_code=USAGE,
                 advice="give its jobs a queue of their own, as with --queue web, or name each of its handlers",
             )
-        connection = chosen_connection(nodes)
         if reload:
             _module_and_attribute(application or "")
             sys.exit(run_reloading(own_command_without("--reload")))
         use_line_buffering()
         # The level is set before the application is imported, so that the application can override it.
         logging.root.setLevel(log_level.upper())
+
+        def configured(app: App) -> App:
+            if connection.nodes:
+                app.addresses = connection.nodes
+            if connection.tls:
+                app.credentials = connection.credentials()
+            app.queues = queues or app.queues
+            if namespace:
+                app.namespace = namespace
+            app.concurrency = concurrency or app.concurrency
+            app.name = name or app.name
+            app.grace = app.grace if grace_ms is None else timedelta(milliseconds=grace_ms)
+            app.stuck_after = app.stuck_after if stuck_after_ms is None else timedelta(milliseconds=stuck_after_ms)
+            app.max_jobs_per_process = max_jobs_per_process or app.max_jobs_per_process
+            app.max_memory = max_memory or app.max_memory
+            _add_worker_logging(_if_given("log_format", log_format), _if_given("log_level", log_level), app.name)
+            return app
+
+        if check_flows:
+            # Imported here so that workers start without loading rich.
+            from raftsched.cli.worker.checked_flows import check_and_exit
+
+            check_and_exit(lambda: configured(_load(application or "")), handlers, as_json=connection.as_json)
+            return
         if url is not None:
             app = _http_worker(connection, url, handlers, headers, timeout_ms)
         else:
@@ -259,20 +299,7 @@ def worker(
             continue_in_child(app)
         if trace:
             enable_tracing(export=True)
-        if connection.nodes:
-            app.addresses = connection.nodes
-        if connection.tls:
-            app.credentials = connection.credentials()
-        app.queues = queues or app.queues
-        if namespace:
-            app.namespace = namespace
-        app.concurrency = concurrency or app.concurrency
-        app.name = name or app.name
-        app.grace = app.grace if grace_ms is None else timedelta(milliseconds=grace_ms)
-        app.stuck_after = app.stuck_after if stuck_after_ms is None else timedelta(milliseconds=stuck_after_ms)
-        app.max_jobs_per_process = max_jobs_per_process or app.max_jobs_per_process
-        app.max_memory = max_memory or app.max_memory
-        _add_worker_logging(_if_given("log_format", log_format), _if_given("log_level", log_level), app.name)
+        configured(app)
         if register_schedules:
             with bounded_exit(app.grace.total_seconds()):
                 _register_schedules(app)

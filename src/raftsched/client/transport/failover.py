@@ -23,7 +23,7 @@ from raftsched.client.errors import (
     RaftschedError,
     Unavailable,
 )
-from raftsched.client.transport import blocking, chance, request_ids
+from raftsched.client.transport import blocking, chance, read_only, request_ids
 from raftsched.client.transport.network import NO_RESPONSE_HEADERS, unreachable_error, was_never_sent
 from raftsched.client.transport.pem_files import certificate_problem
 from raftsched.client.transport.send_streams import RETRY_AFTER, StreamSupport, retry_after_s
@@ -257,6 +257,7 @@ class NodePool(ABC):
             is_sticky: Use the same node as the previous such call, unless that node has failed.
         """
         self.enter_loop()
+        method = read_only.guarded(method)
         began_s = blocking.now_s()
         deadline_s = began_s + timeout_s
         attempt_s = max(self._first_attempt_s(timeout_s - work_s) + work_s, 2 * self._response_time_s)
@@ -344,7 +345,7 @@ class NodePool(ABC):
         node = self._choose(is_sticky)
         timeout_s = wait_s + max(_FIRST_ATTEMPT_S, 2 * self._response_time_s)
         try:
-            response = await self._attempt(node, method, request, timeout_s)
+            response = await self._attempt(node, read_only.guarded(method), request, timeout_s)
         except RaftschedError as error:
             if error.retryable and error.status_code != code_pb2.RESOURCE_EXHAUSTED:
                 node.failed(timed_out=error.status_code == code_pb2.DEADLINE_EXCEEDED)

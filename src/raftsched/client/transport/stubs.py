@@ -51,7 +51,7 @@ class Channel(Protocol):
         """Returns a callable that takes a request and `metadata`."""
 
     async def exchange(
-        self, path: str, request: Message, response_type: type[Parsed], timeout_s: float, metadata: Metadata
+        self, path: str, request: Message, response_type: type[Parsed], timeout_s: float, metadata: Metadata, /
     ) -> Parsed | None:
         """Sends a message on a bidirectional stream, and returns its response.
 

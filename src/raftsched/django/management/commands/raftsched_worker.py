@@ -21,7 +21,7 @@ from raftsched.django.settings import settings
 from raftsched.django.stranded_rows import watching_for_stranded_rows
 
 # These options of `raftsched worker` configure shell and HTTP handlers, which do not apply to a Django project.
-_UNSUPPORTED_OPTIONS = {"shell", "url", "handlers", "headers", "timeout_ms"}
+_UNSUPPORTED_OPTIONS = {"shell", "url", "headers", "timeout_ms"}
 _OPTIONS = {
     str(option.name): option
     for option in worker.params
@@ -52,17 +52,22 @@ class Command(BaseCommand):
         if not app.has_handlers:
             raise CommandError(f"no installed app has a task in a module named {' or '.join(settings().modules)}")
         app.queues = settings().queues or app.queues
-        running = contextlib.ExitStack()
-        app.on_start(lambda: running.enter_context(watching_for_stranded_rows()))
-        if settings().outbox:
-            # The relay starts in the worker's start hook and not here, because it must connect to the nodes that
-            # `--nodes` names, and `raftsched worker` applies that option later.
-            app.on_start(lambda: running.enter_context(relay().running()))
-        app.on_stop(running.close)
+        if not options.get("check_flows"):
+            _add_outbox_hooks()
         # `raftsched worker` would fall back on the environment variable RAFTSCHED_NODES. The app's addresses are passed
         # instead, so that the Django setting takes precedence, as it does in the project's other processes.
         options["nodes"] = options["nodes"] or app.addresses
         main.main(["worker", "raftsched.django:app", *_arguments(options)], prog_name="raftsched")
+
+
+def _add_outbox_hooks() -> None:
+    running = contextlib.ExitStack()
+    app.on_start(lambda: running.enter_context(watching_for_stranded_rows()))
+    if settings().outbox:
+        # The relay starts in the worker's start hook and not here, because it must connect to the nodes that `--nodes`
+        # names, and `raftsched worker` applies that option later.
+        app.on_start(lambda: running.enter_context(relay().running()))
+    app.on_stop(running.close)
 
 
 def _register_django_tasks() -> None:
