@@ -122,6 +122,15 @@ def test_the_same_code_passes_and_a_new_first_step_fails(cluster: LocalCluster, 
     assert "has come to the step 'audit' without reaching" in problem.error
 
 
+def test_a_handler_does_not_take_the_end_of_the_check_for_the_outcome_of_a_step(cluster: LocalCluster) -> None:
+    async def flow(ctx: Context) -> None:
+        await ctx.astep("charge", effect, "charge")
+        effect(repr(await asyncio.gather(*(ctx.astep(name, effect, name) for name in "ab"), return_exceptions=True)))
+
+    start(cluster, lambda ctx: ctx.step("charge", effect, "charge") + 1)
+    assert check(cluster, app_with(flow)) == PASSED
+
+
 def test_the_check_foretells_what_a_deployment_does(cluster: LocalCluster) -> None:
     old = start(cluster, waits, 3)
     jobs = [job.id for job in cluster.jobs()]

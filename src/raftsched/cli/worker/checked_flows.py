@@ -2,14 +2,15 @@
 
 import asyncio
 import contextlib
+import dataclasses
 import faulthandler
+import json
 import sys
 from collections.abc import Callable, Sequence
 
 import click
 
 from raftsched.cli.printing.exit_codes import ERROR, exit_on_failure
-from raftsched.cli.printing.output import print_json
 from raftsched.cli.worker.bounded_exit import bounded_exit
 from raftsched.client import App
 from raftsched.client.messages.fields import as_duration
@@ -45,7 +46,7 @@ def check_and_exit(load: Callable[[], App], handlers: Sequence[str], *, as_json:
                 run_despite_exits(check())
         (result,) = results
         if as_json:
-            print_json(result)
+            click.echo(json.dumps(dataclasses.asdict(result), indent=2))
         else:
             _print(result, app)
         if result.problems:

@@ -18,6 +18,7 @@ from raftsched.cli.parsing.values import DURATION, NON_EMPTY, HomePath, Keyword,
 from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
 from raftsched.cli.worker.background_drain import continue_in_child
 from raftsched.cli.worker.bounded_exit import bounded_exit
+from raftsched.cli.worker.checked_flows import check_and_exit
 from raftsched.cli.worker.env_files import BadEnvFile, EnvFiles
 from raftsched.cli.worker.reload import own_command_without, run_reloading
 from raftsched.cli.worker.shell_worker import ShellWorker
@@ -286,9 +287,6 @@ def worker(
             return app
 
         if check_flows:
-            # Imported here so that workers start without loading rich.
-            from raftsched.cli.worker.checked_flows import check_and_exit
-
             check_and_exit(lambda: configured(_load(application or "")), handlers, as_json=connection.as_json)
             return
         if url is not None:

@@ -58,6 +58,8 @@ class DryRun:
         self._has_passed = False
         # The latest call that has got an empty response, on which a failure may depend.
         self._skipped_call = ""
+        # The task of an async handler.
+        self._task: asyncio.Task[Any] | None = None
 
     async def run(self, handler: Handler, in_thread: InThread, limit_s: float) -> Problem | None:
         """Returns None if the run keeps to its journal. Raises TimeoutError if the handler does not end in time."""
@@ -65,6 +67,7 @@ class DryRun:
         variables.run(current_execution.set, self._context)
         variables.run(read_only.answer.set, self._answer)
         task = asyncio.create_task(self._outcome(handler, in_thread), context=variables)
+        self._task = task if handler.mode is Mode.ASYNC else None
         try:
             await asyncio.wait([task], timeout=limit_s)
             if not task.done():
@@ -77,6 +80,11 @@ class DryRun:
     async def ask(self, call: ClientCall[T]) -> T:
         try:
             return await self._calls.ask(partial(self._answered, call))
+        except _EndOfJournal:
+            if (task := self._task) is not None and task is not asyncio.current_task():
+                # With `gather(return_exceptions=True)`, the handler would take the stop for a step's outcome.
+                task.get_loop().call_soon_threadsafe(task.cancel)
+            raise
         except _UnfinishedKey as stop:
             if stop is self._stop:
                 self._has_passed = await self._is_past_journal()
