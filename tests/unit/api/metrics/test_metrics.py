@@ -12,12 +12,14 @@ from raftsched.api.metrics.calls import CallMeters
 from raftsched.api.metrics.scrape import NEW_MS, Scrape, Scrapers
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import sleeps
 from raftsched.model.meters import DISK_BOUNDS_S, IDLE_MS, Meter, Reader, Series
 from raftsched.node.credentials.expiry import CertificateExpiry
 from raftsched.node.disk_watch import DiskReading
 from raftsched.node.vitals import Vitals
 from raftsched.v1 import cluster_pb2, execution_pb2, limit_pb2
 from tests.cluster.processes import ROOT
+from tests.unit.state.support.flows import Flow
 from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node, create_command, minutely
 
 
@@ -199,3 +201,14 @@ def test_the_default_limit_shows_its_busiest_tenant(node: Node) -> None:
         node.run(session, count, tenant=tenant)
     assert values(node, "limit_in_use") == {"tenant *": 2, "tenant own": 4}
     assert values(node, "limit_max") == {"tenant *": 3, "tenant own": 5}
+
+
+def test_a_steps_failed_try_counts_once_as_a_failed_attempt(node: Node) -> None:
+    flow = Flow(node, handler="pay")
+    flow.step("reserve")
+    assert not values(node, "executions_finished_total")
+    node.do(flow.claim("charge"))
+    node.do(flow.completion("charge", error={"message": "refused", "error_class": "OSError"}, is_retried=True))
+    assert values(node, "executions_finished_total") == {"pay failed default": 1}
+    flow.suspend(signal=f"{sleeps.SIGNAL}/charge", timeout_ms=MINUTE_MS)
+    assert values(node, "executions_finished_total")["pay failed default"] == 1
