@@ -62,7 +62,9 @@ async def test_a_chain_needs_calls_and_raft_entries_in_proportion_to_its_length(
         calls, entries = calls_so_far(own_node) - calls, own_node.status(1).applied_index - index
     runs = flow.asked.count("run")
     assert (calls["GetJournal"], calls["CheckWait"]) == (runs - 1, len(names) + runs - 1)
-    assert calls["SpawnChildren"] == calls["Claim"] + calls["Complete"] + calls["BulkChangeKeys"] == 2 * len(names)
+    # An SDK need not ask whether a spawn exists if its list is in memory (W37).
+    assert calls["SpawnChildren"] in (len(names), 2 * len(names))
+    assert calls["Claim"] + calls["Complete"] + calls["BulkChangeKeys"] == 2 * len(names)
     assert calls["ListChildren"] <= len(names)
     # A link takes about 11 entries. If each run repeated the earlier calls, those alone would take 36.
     assert entries < 30 * len(names)
