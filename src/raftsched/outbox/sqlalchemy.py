@@ -20,6 +20,7 @@ from raftsched.client.tasks.cancels import Cancel
 from raftsched.client.tasks.named_schedules import OutgoingSchedule
 from raftsched.client.tasks.signals import Signal
 from raftsched.client.tasks.task import TaskCall
+from raftsched.client.transport import read_only
 from raftsched.client.types.values import JobSpec
 from raftsched.common.installation import needing_extra
 from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
@@ -138,6 +139,9 @@ class Outbox:
             yield relay
 
     def _insert(self, session: Session | scoped_session[Any] | sql.Connection, rows: list[dict[str, Any]]) -> None:
+        if read_only.is_enforced():
+            # A check of flows sends nothing, and another process's relay would deliver these rows.
+            return
         insert = self.table.insert()
         connection = session if isinstance(session, sql.Connection) else session.connection({"clause": insert})
         check_transaction(connection)

@@ -4,9 +4,11 @@ import asyncio
 import threading
 from collections.abc import Callable, Iterator
 from datetime import timedelta
+from pathlib import Path
 from typing import Any
 
 import pytest
+import sqlalchemy as sql
 
 from raftsched.api.access.required_roles import PUBLIC_RULES
 from raftsched.client import (
@@ -24,6 +26,7 @@ from raftsched.client import (
 )
 from raftsched.client.tasks.sending import Outgoing
 from raftsched.client.transport import read_only
+from raftsched.outbox.sqlalchemy import Outbox
 from raftsched.testing import FlowCheck, FlowProblem, LocalCluster
 from tests.unit.pages import ROOT, code_blocks
 
@@ -229,7 +232,7 @@ def test_changes_outside_steps_are_not_sent(cluster: LocalCluster) -> None:
                 mail.recurring("daily", cron="0 9 * * *").schedule()
         waits(ctx)
 
-    class Outbox:
+    class Sender:
         def send(self, _outgoing: Outgoing) -> None:
             effect("row")
 
@@ -238,12 +241,28 @@ def test_changes_outside_steps_are_not_sent(cluster: LocalCluster) -> None:
 
     start(cluster, flow)
     new = app_with(flow)
-    new.sender = outbox = Outbox()
+    new.sender = sender = Sender()
     mail = new.task(name="mail")(lambda: None)
     new.task(name="nightly", cron="0 3 * * *")(lambda: None)
     assert check(cluster, new) == PASSED
     assert ids[1] == ids[0]
-    assert new.sender is outbox
+    assert new.sender is sender
+
+
+def test_the_check_adds_nothing_to_an_outbox(cluster: LocalCluster, tmp_path: Path) -> None:
+    engine, metadata = sql.create_engine(f"sqlite:///{tmp_path}/shop.db", poolclass=sql.NullPool), sql.MetaData()
+    outbox = Outbox(metadata)
+    metadata.create_all(engine)
+
+    def flow(ctx: Context) -> None:
+        with engine.begin() as connection:
+            outbox.add(connection, JobSpec("mail"), request_id="receipt")
+        waits(ctx)
+
+    start(cluster, flow)
+    assert check(cluster, app_with(flow)) == PASSED
+    with engine.connect() as connection:
+        assert len(connection.execute(outbox.table.select()).all()) == 1
 
 
 def test_a_new_loose_send_fails(cluster: LocalCluster) -> None:
