@@ -1,5 +1,6 @@
 """A cancelled flow runs the jobs that it has named, however it was cancelled."""
 
+import asyncio
 from collections.abc import Callable
 from datetime import timedelta
 from typing import Any
@@ -175,16 +176,19 @@ def test_a_failed_cleanup_shows_and_can_be_replayed(app: Worker, cluster: LocalC
     assert "its cleanup has succeeded" in cluster.client.explain(sent.job_id).summary
 
 
-@pytest.mark.parametrize(("settings", "problem"), [({"delay": 5}, "cleanup.delay"), ({"key": "k"}, "cleanup.key")])
+@pytest.mark.parametrize(
+    ("name", "settings", "problem"),
+    [("refund", {"delay": 5}, "cleanup.delay"), ("refund", {"key": "k"}, "cleanup.key"), ("", {}, "name")],
+)
 def test_a_refused_cleanup_ends_the_flow_before_its_step(
-    app: Worker, cluster: LocalCluster, settings: dict[str, Any], problem: str
+    app: Worker, cluster: LocalCluster, name: str, settings: dict[str, Any], problem: str
 ) -> None:
     shop = Shop(app, cluster)
 
     @app.task(name="careless")
     def careless() -> None:
         try:
-            current_context().on_cancel("refund", shop.refund.using(**settings).prepare(1))
+            current_context().on_cancel(name, shop.refund.using(**settings).prepare(1))
         except InvalidField:
             current_context().step("charge", shop.effects.append, "charge")
 
@@ -192,3 +196,21 @@ def test_a_refused_cleanup_ends_the_flow_before_its_step(
     cluster.run_until_idle()
     ended = cluster.client.get_execution(execution_of(cluster, sent.job_id))
     assert (ended.state, problem in ended.error, shop.effects) == ("DEAD_LETTER", True, [])
+
+
+def test_a_cleanup_beside_another_call_ends_the_flow_before_any_step(app: Worker, cluster: LocalCluster) -> None:
+    shop = Shop(app, cluster)
+
+    async def book(order: int) -> None:
+        await current_context().aon_cancel(f"refund-{order}", shop.refund.prepare(order))
+        await current_context().astep(f"charge-{order}", shop.effects.append, "charge")
+
+    @app.task(name="trip")
+    async def trip() -> None:
+        await asyncio.gather(book(1), book(2), return_exceptions=True)
+
+    sent = trip.send()
+    cluster.run_until_idle()
+    ended = cluster.client.get_execution(execution_of(cluster, sent.job_id))
+    assert (ended.state, shop.effects) == ("DEAD_LETTER", [])
+    assert "name the cleanups of concurrent steps before those begin" in ended.error

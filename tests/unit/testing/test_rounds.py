@@ -1,11 +1,12 @@
 """A flow that continues as new keeps its job, and begins with other arguments and an empty journal."""
 
+import contextlib
 from datetime import timedelta
 from typing import Any
 
 import pytest
 
-from raftsched.client import PermanentError, Worker, current_context
+from raftsched.client import InvalidField, PermanentError, Worker, current_context
 from raftsched.model import limits
 from raftsched.testing import LocalCluster
 
@@ -145,7 +146,12 @@ def test_it_is_refused_while_children_are_unfinished(
 
 def test_it_is_refused_for_another_task(app: Worker, cluster: LocalCluster) -> None:
     other = app.task(name="other")(lambda: None)
-    flow = app.task(name="flow")(lambda: current_context().continue_as_new(other.prepare()))
+
+    @app.task(name="flow")
+    def flow() -> None:
+        with contextlib.suppress(InvalidField):
+            current_context().continue_as_new(other.prepare())
+
     cluster.raise_errors = False
     cluster.add_worker(app)
     flow.send()

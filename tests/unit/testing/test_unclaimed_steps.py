@@ -61,6 +61,24 @@ def test_concurrent_steps_are_claimed(cluster: LocalCluster, claims: list[str]) 
     assert (finish(cluster, flow).state, claims) == ("SUCCEEDED", [*"abcd"])
 
 
+def test_a_step_is_claimed_before_another_begins_beside_it(cluster: LocalCluster, claims: list[str]) -> None:
+    async def flow(ctx: Context) -> None:
+        has_begun, may_end = asyncio.Event(), asyncio.Event()
+
+        async def slow() -> None:
+            has_begun.set()
+            await may_end.wait()
+
+        await ctx.astep("a", int)
+        first = asyncio.create_task(ctx.astep("b", slow))
+        await has_begun.wait()
+        await ctx.astep("c", may_end.set)
+        await first
+
+    ended = finish(cluster, flow)
+    assert [one.name for one in cluster.client.journal(ended.id)] == claims == [*"abc"]
+
+
 @pytest.mark.parametrize("error", [OSError(), Snooze(5)])
 def test_its_next_try_has_the_same_key(cluster: LocalCluster, claims: list[str], error: Exception) -> None:
     card, keys = Service(cluster, error), []
@@ -71,7 +89,7 @@ def test_its_next_try_has_the_same_key(cluster: LocalCluster, claims: list[str],
 
     assert (finish(cluster, flow, retry=THRICE).state, len(keys), len(set(keys))) == ("SUCCEEDED", 2, 1)
     # A snooze has no completion, so a claim records that the step has begun.
-    assert claims == ["a", "b", "b"] if isinstance(error, Snooze) else claims == ["a", "b"]
+    assert claims == (["a", "b", "b"] if isinstance(error, Snooze) else ["a", "b"])
 
 
 def test_the_journal_shows_a_step_that_takes_long(

@@ -11,10 +11,10 @@ from typing import Any, NoReturn
 
 from raftsched.client.attempt.children import Children
 from raftsched.client.attempt.dedup import Calls
-from raftsched.client.errors import ChildFailed, InvalidField, NoResult, RaftschedError, WaitTimeout, permanent
+from raftsched.client.errors import ChildFailed, InvalidField, NoResult, WaitTimeout, permanent
 from raftsched.client.flows import sleeps, timeouts
 from raftsched.client.flows.journal import CLEANUP, PATCH, SLEEP_SIGNAL, SPAWN, WAIT, Identity, is_sleep_signal
-from raftsched.client.flows.operations import Operation, refuse_in_step
+from raftsched.client.flows.operations import Operation
 from raftsched.client.flows.run import Run, check_name, checking
 from raftsched.client.flows.steps import Steps
 from raftsched.client.messages.batches import Batcher
@@ -176,43 +176,34 @@ class Family:
     async def on_cancel(self, calls: Calls, name: str, cleanup: object) -> None:
         """Applies rule J21."""
         run, request = self.run, child_pb2.SetCleanupRequest(**self.run.lease)
-        check_name(name)
-        if cleanup is not None:
-            with checking():
-                JobEncoder(self._namespace).fill(request.cleanup, self._spec_of(cleanup, "cleanup"))
         await run.admit(calls)
-        refuse_in_step("name a cleanup")
-        with run.lock:
-            run.failures.begin_call()
+        with run.ending_at_errors():
+            check_name(name)
+            if cleanup is not None:
+                JobEncoder(self._namespace).fill(request.cleanup, self._spec_of(cleanup, "cleanup"))
+            operation = run.operation("cleanup")
+        with operation:
             request.name, request.repeat = name, self._cleanups[name]
             self._cleanups[name] += 1
-        if await run.look_up(calls, call := Identity(CLEANUP, name, request.repeat)) is None:
-            try:
-                await run.ask(calls, request)
-            except RaftschedError as error:
-                # A handler that went on would take its cleanup for named.
-                run.end(error)
-            run.recorded(call)
+            if await run.look_up(calls, call := Identity(CLEANUP, name, request.repeat)) is None:
+                with run.ending_at_errors():
+                    await run.ask(calls, request)
+                run.recorded(call)
 
     async def continue_as_new(self, calls: Calls, job: object) -> NoReturn:
         """Applies rule J22."""
         run, following = self.run, job_pb2.Job()
-        with checking():
+        await run.admit(calls)
+        await run.order.catch_up(calls)
+        with run.ending_at_errors(), run.operation("wait"):
             JobEncoder(self._namespace).fill(following, self._spec_of(job, "job"))
             if following.handler != self._handler:
                 problem = f"is a call of {following.handler}; a flow continues with its own task, {self._handler}"
                 raise InvalidField(problem, field="job")
-        await run.admit(calls)
-        await run.order.catch_up(calls)
-        with run.operation("wait"):
             run.check_return()
             run.refuse_transaction("continue_as_new")
-            try:
-                await run.ask(calls, child_pb2.ContinueAsNewRequest(**run.lease, payload=following.payload))
-            except RaftschedError as error:
-                # The journal lacks the refusal, so a later run might not take the branch that catches it.
-                run.end(error)
-            run.suspend("continues as new")
+            await run.ask(calls, child_pb2.ContinueAsNewRequest(**run.lease, payload=following.payload))
+        run.suspend("continues as new")
 
     async def _wait(
         self, calls: Calls, limit: timedelta | float | None, fail_fast: bool, signals: tuple[str, ...]

@@ -59,7 +59,8 @@ class Operations:
     """The operations of one run. The handler's threads and asyncio tasks share it.
 
     Invariant: a wait runs beside no other operation. The cluster keeps only one wait for an execution, and a suspension
-    would abandon the other operation halfway. For the same reason, no step begins while another `is_pausing`.
+    would abandon the other operation halfway. For the same reason, no step begins while another `is_pausing`. Nor does
+    a cleanup run beside another operation, because a later run could come to the two in another order.
     """
 
     def __init__(self, lock: threading.Lock) -> None:
@@ -104,9 +105,13 @@ class Operations:
         Call it under the lock.
         """
         if kind != "step":
-            refuse_in_step(kind)
+            refuse_in_step("name a cleanup" if kind == "cleanup" else kind)
         # Any one of the others will do: if there are several, all are concurrent already, and none is a wait.
         other = next(iter(self.running)) if self.running else None
+        if other is not None and "cleanup" in (kind, other.kind):
+            raise PermanentError(
+                "on_cancel cannot run beside another call: name the cleanups of concurrent steps before those begin"
+            )
         if other is not None and "wait" in (kind, other.kind):
             raise PermanentError("a wait cannot run beside another wait, spawn or step: call them in turn")
         if name is not None and (kind, name) in self.used:

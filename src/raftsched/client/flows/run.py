@@ -7,6 +7,8 @@ the handler's own iterables and functions always run in the handler's thread or 
 import logging
 import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn
 
@@ -79,6 +81,8 @@ class Run:
         self._has_concluded = False
         # The number of requests that the run has sent.
         self.requests = 0
+        # The claim of the running step, if that has begun without one (J23).
+        self.unsent_claim: dedup_pb2.ClaimRequest | None = None
         # Guards the fields below.
         self.lock = threading.Lock()
         self.journal = Journal()
@@ -280,6 +284,8 @@ class Run:
     async def ask(self, calls: Calls, request: Message) -> Any:
         """Sends a request. A refusal fails the execution permanently, and any other error ends the run (J4)."""
         self.requests += 1
+        if self.unsent_claim is not None:
+            await self.claim_late(calls)
         try:
             return await calls.ask(sending(request))
         except DisksNearlyFull as error:
@@ -289,6 +295,28 @@ class Run:
             error.permanent = is_refusal(error)
             if error.permanent or isinstance(error, PermissionDenied | InvalidField):
                 raise
+            self.end(error)
+
+    async def claim_late(self, calls: Calls) -> None:
+        """Records a step that has begun without a claim, and has no completion yet.
+
+        That must precede any other call, whose failure the cluster would take for handled by a later step.
+        """
+        claim, self.unsent_claim = self.unsent_claim, None
+        if claim is not None:
+            try:
+                await calls.ask(sending(claim))
+            except RaftschedError as error:
+                # The step has begun, so a refusal changes nothing.
+                logger.debug("the late claim of %s has failed: %s", claim.key, error)
+
+    @contextmanager
+    def ending_at_errors(self) -> Iterator[None]:
+        """Keeps the handler from going on after an error that the journal lacks."""
+        try:
+            with checking():
+                yield
+        except (RaftschedError, PermanentError) as error:
             self.end(error)
 
     async def close(self, calls: Calls, error: BaseException | None) -> None:

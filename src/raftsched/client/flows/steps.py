@@ -174,7 +174,7 @@ class _Step:
                 self._run.order.end(self._turn)
             if self._is_unclaimed and self._steps.stopped() is None:
                 # A step that has snoozed has no completion.
-                await self._steps.unclaimed.claim_now(self._calls)
+                await self._run.claim_late(self._calls)
 
     async def _outcome(self, function: Callable[[], Any], codec: StepCodec) -> bytes:
         while True:
@@ -540,7 +540,7 @@ class _Step:
 
     def _completion(self, result: bytes, **outcome: Any) -> dedup_pb2.CompleteRequest:
         if self._is_unclaimed:
-            self._steps.unclaimed.end()
+            self._run.unsent_claim = None
         fields = self._fields(is_unclaimed=self._is_unclaimed, **outcome)
         return dedup_pb2.CompleteRequest(**fields, token=self._run.lease["token"], result=result)
 
