@@ -2,6 +2,7 @@
 breaks. Where the manual leaves an order open, the model first adopts the cluster's choice.
 """
 
+from raftsched.client import JobSpec
 from tests.reference.jobs import ENDS, Job, has_schedule, ms
 from tests.reference.world import RuleBroken, Seen, Step, World
 
@@ -41,6 +42,13 @@ def follow_time(world: World) -> None:
             return 0 if any(one.job_id == job.id for one in seen.executions.values()) else float("inf")
         return job.next_ms
 
+    def cleanup_id(spec: JobSpec) -> int:
+        for number, real in seen.jobs.items():
+            if number not in model.jobs and real.payload.decode() == spec.payload:
+                world.reached.add("cleanup")
+                return number
+        raise RuleBroken(21, f"the cleanup with the payload {spec.payload} has not started")
+
     follow_order(world, seen)
     for job in model.present():
         # A retired dependent job starts nothing more. The cluster may notify its downstreams of that before it cancels
@@ -56,8 +64,9 @@ def follow_time(world: World) -> None:
     model.advance_backfills()
     model.end_handovers(lambda one: not (may_wait and seen.executions[one.id].state == "FAILED"))
     model.propagate_all()
-    while due := [job for job in model.due() if not stays_unfired(job)]:
-        model.fire(min(due, key=firing_order))
+    while model.start_cleanups(cleanup_id) | bool(due := [job for job in model.due() if not stays_unfired(job)]):
+        if due:
+            model.fire(min(due, key=firing_order))
     model.propagate_all()
     for job in model.present():
         job.order, job.overflow = [], set()

@@ -86,4 +86,6 @@ class Deferral(JobKeys):
 def _run_of(overlapping: Execution) -> Execution:
     """For an ended parent, returns the present root of its orphans' tree, which may be a replay."""
     orphans = overlapping.family.unfinished if overlapping.state in ENDS else ()
+    if overlapping.family.awaits_cleanups:
+        return [overlapping, *overlapping.job.ancestors][-1]
     return orphans[0].ancestors[-1] if orphans and orphans[0].ancestors else overlapping

@@ -94,7 +94,7 @@ class Deployments(Model):
         """Deletes a stopped job, and its descendants by force."""
         job.is_gone = job.is_deleted = True
         for child in [child for one in job.executions for child in one.family.children]:
-            if not (child.is_gone or child.parent.is_removed):
+            if not (child.is_gone or child.parent.is_removed or (child.is_cleanup and child.parent.family.is_cleaning)):
                 self.stop(child)
                 self._erase(child)
 

@@ -54,7 +54,10 @@ class JobKeys(Trees):
 
     def _orphans(self, spec: JobSpec) -> list[Job]:
         """Returns the unfinished descendants of the key's ended jobs."""
-        roots = {job: self.root_of(job) for job in self.present() if job.ancestors and job.state not in ENDS}
+        children = [job for job in self.present() if job.ancestors and job.state not in ENDS]
+        # No cancel reaches a cleanup or its descendants.
+        spared = [job for job in children if job.is_cleanup or any(one.job.is_cleanup for one in job.ancestors)]
+        roots = {job: self.root_of(job) for job in children if job not in spared}
         return [job for job, root in roots.items() if key_of(root.spec) == key_of(spec) and root.state in ENDS]
 
     def _cancel_orphans(self, spec: JobSpec, tenant: str = "") -> list[Job]:
@@ -80,11 +83,14 @@ class JobKeys(Trees):
     def is_behind(self, job: Job) -> bool:
         """Whether the job waits for the end of other work with its key."""
         begun, waiting = self.places(job.spec)
+        is_waiting = job is waiting or (job is begun and not job.unfinished[0].attempts)
+        return is_waiting and (begun not in (None, job) or self._is_key_held(job))
+
+    def _is_key_held(self, job: Job) -> bool:
+        """Whether work with the job's key goes on after its execution has ended."""
         is_afresh = any(one.family.is_cancelled for one in job.executions)
         roots = [root for root in self.stopping.values() if root is not job or is_afresh]
-        is_stopping = any(key_of(root.spec) == key_of(job.spec) for root in roots)
-        is_waiting = job is waiting or (job is begun and not job.unfinished[0].attempts)
-        return is_waiting and bool(begun not in (None, job) or is_stopping or self._orphans(job.spec))
+        return any(key_of(root.spec) == key_of(job.spec) for root in roots) or bool(self._orphans(job.spec))
 
     def may_start(self, execution: Execution) -> bool:
         """Whether its key allows a lease. A replace may have moved its time into the future."""

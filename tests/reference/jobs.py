@@ -1,5 +1,6 @@
 """The jobs and executions of the reference model, and the facts that follow from their fields."""
 
+from collections import Counter
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
@@ -49,6 +50,8 @@ SLEEP = "raftsched.sleep"
 # That of the pause before a step's next try, which a retry ends.
 PAUSED_STEP = "charge"
 PAUSE = f"{SLEEP}/{PAUSED_STEP}"
+# The key of the spawn that has a cancelled flow's cleanups.
+CLEANUPS = "raftsched.cleanup"
 
 
 class Wait(NamedTuple):
@@ -88,6 +91,7 @@ class Entry:
     run: tuple[int, int] | None = None
     is_handled: bool = False
     value: bytes = b""
+    names_cleanup: bool = False
     # The remaining fields are for a wait. `states` are those of its children when it was evaluated last.
     deadline_ms: int | None = None
     signal: str = ""
@@ -147,6 +151,15 @@ class Family:
     seen_keys: dict[tuple[str, int], str] = field(default_factory=dict)
     # Whether the cluster may have put a warning of its own into the journal.
     may_be_warned: bool = False
+    # The cleanups by name, whether the flow has ever made such a call, and whether they wait for their start.
+    cleanups: dict[str, JobSpec] = field(default_factory=dict)
+    has_named: bool = False
+    awaits_cleanups: bool = False
+    # The dead letter whose family a fresh start has left for this one, if the flow has named a cleanup.
+    left_by: list["Execution"] = field(default_factory=list)
+    round: int = 0
+    # The handler's number of calls, by run and cleanup.
+    namings: Counter[tuple[tuple[int, int], str]] = field(default_factory=Counter)
     # The handler's side: its newest upload for each key, and the timeout that it gives each wait.
     uploads: dict[str, Upload] = field(default_factory=dict)
     timeouts_ms: dict[Identity, int | None] = field(default_factory=dict)
@@ -163,6 +176,10 @@ class Family:
     @property
     def unfinished(self) -> list["Job"]:
         return [child for child in self.children if child.state not in ENDS]
+
+    @property
+    def is_cleaning(self) -> bool:
+        return self.awaits_cleanups or any(child.is_cleanup for child in self.unfinished)
 
     @property
     def unshown_failures(self) -> set["Job"]:
@@ -413,7 +430,8 @@ class Job:
 
     @property
     def parents_of_orphans(self) -> list[Execution]:
-        return [one for one in self.orphaned if self.limits_overlap and one.family.unfinished and not one.is_removed]
+        listed = self.orphaned if self.limits_overlap else ()
+        return [one for one in listed if one.family.is_cleaning or (one.family.unfinished and not one.is_removed)]
 
     @property
     def is_backfilling(self) -> bool:
@@ -447,6 +465,10 @@ class Job:
     def ancestors(self) -> list[Execution]:
         parent = self.parent
         return [parent, *parent.job.ancestors] if parent and not (parent.is_removed or parent.job.is_gone) else []
+
+    @property
+    def is_cleanup(self) -> bool:
+        return bool(self.parent and (spawn := self.parent.family.spawns.get(CLEANUPS)) and self in spawn.children)
 
     @property
     def is_spawn_cancelled(self) -> bool:

@@ -67,11 +67,11 @@ class Journals(Deployments):
             if entry.outcome == "TIMED_OUT" and entry.run == execution.run and not entry.is_handled:
                 entry.outcome = "PENDING"
 
-    def _record(self, execution: Execution, entry_type: str, key: str) -> None:
-        if (entry_type, key, 0) not in execution.family.journal:
+    def _record(self, execution: Execution, entry_type: str, key: str, repeat: int = 0) -> None:
+        if (entry_type, key, repeat) not in execution.family.journal:
             self._go_on(execution)
             self._reset_attempts(execution)
-            execution.family.journal[entry_type, key, 0] = Entry("DONE")
+            execution.family.journal[entry_type, key, repeat] = Entry("DONE")
 
     def _go_on(self, execution: Execution) -> None:
         """The run begins another call or returns, so it has handled the failures that it got."""
@@ -98,7 +98,7 @@ class Journals(Deployments):
         ]
         start = int(from_entry[1:]) if from_entry.startswith("@") else named[-1] if named else len(calls)
         kinds = [kind for kind, _, _ in calls[start:]]
-        if not kinds or kinds[0] == "PATCH" or {"SPAWN", "CANCEL"} & {*kinds}:
+        if not kinds or kinds[0] in ("PATCH", "CLEANUP") or {"SPAWN", "CANCEL"} & {*kinds}:
             return None
         handled = [spawn for entry in entries[start:] if entry.is_handled for spawn in entry.failed_spawns]
         is_divided = any(entry in entries[:start] for spawn in handled for entry in spawn.seen_failing_by)
@@ -122,7 +122,11 @@ class Journals(Deployments):
 
     def _forget_from(self, execution: Execution, start: int) -> None:
         family = execution.family
-        forgotten = [family.journal.pop(call) for call in [*family.journal][start:]]
+        calls = [*family.journal][start:]
+        forgotten = [family.journal.pop(call) for call in calls]
+        for kind, name, repeat in calls:
+            if (before := family.journal.get((kind, name, repeat - 1))) and before.names_cleanup:
+                before.outcome = "PENDING"
         if family.wait and family.wait.identity not in family.journal:
             family.wait = None
         for spawn in family.spawns.values():

@@ -1,6 +1,6 @@
 """The reference model of jobs and executions, written from the manual.
 
-`deployments.py`, `trees.py`, `job_keys.py` and `deferral.py` extend it.
+`deployments.py`, `trees.py`, `job_keys.py`, `deferral.py` and `long_flows.py` extend it.
 
 Each method specifies the effect of one call. A method returns False if the call must be refused.
 """

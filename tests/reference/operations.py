@@ -13,9 +13,9 @@ from raftsched.client import BulkKind, JobSpec, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import LeasedMany
 from raftsched.store import id_columns
-from tests.reference import comparison, key_calls, outages, rules, searches, tree_calls
+from tests.reference import comparison, key_calls, long_flow_calls, outages, rules, searches, tree_calls
 from tests.reference.deployments import Key, Resource
-from tests.reference.jobs import MINUTE_MS, Execution, Job, has_schedule, moment, ms
+from tests.reference.jobs import ENDS, MINUTE_MS, Execution, Job, has_schedule, moment, ms
 from tests.reference.model import HANDOVER_MS
 from tests.reference.node import READY_ENOUGH
 from tests.reference.specs import CALENDAR, LABELS, WORKFLOW_NAMES, Specs, calendar_of, describe
@@ -471,6 +471,38 @@ def work_as_parent(world: World, step: Step) -> None:
         _report(world, step, [parent])
 
 
+def work_as_long_flow(world: World, step: Step) -> None:
+    """Like `work_as_parent`, with the calls of long flows. Some of these flows are cancelled at once."""
+    rng = step.rng
+    running = [one for one in world.model.executions() if one.state == "RUNNING" and not one.must_suspend]
+    if not (found := running if running and rng.random() < 0.5 else _lease(world, step, 1)):
+        return
+    flow = rng.choice(found)
+    step.text, step.namespace = step.text or f"continue {flow.id} of {flow.job}", flow.job.spec.namespace
+    for call, chance in (
+        (long_flow_calls.set_cleanups, 0.6),
+        (long_flow_calls.skip_a_claim, 0.3),
+        (long_flow_calls.set_cleanups, 0.2),
+        (long_flow_calls.continue_as_new, 0.5),
+        (tree_calls.spawn, 0.3),
+    ):
+        if rng.random() < chance and not flow.must_suspend:
+            call(world, step, flow)
+    if rng.random() < 0.7:
+        _report(world, step, [flow])
+    world.reached |= {"later round"} if flow.family.round else set()
+
+
+def cancel_flow(world: World, step: Step) -> None:
+    """Cancels a flow with cleanups, or one of its ancestors."""
+    if flows := [one for one in world.model.executions() if one.family.cleanups and one.state not in ENDS]:
+        flow = step.rng.choice(flows)
+        flow = step.rng.choice([flow, *(one for one in flow.job.ancestors if one.state not in ENDS)])
+        step.text, step.namespace = f"cancel {flow.id} of {flow.job}", flow.job.spec.namespace
+        step.is_audited = expect(attempt(world.clients[step.namespace].cancel_execution, flow.id), True, 21)
+        world.model.cancel_execution(flow)
+
+
 def finish(world: World, step: Step) -> None:
     if running := [*world.model.stopping] or [one for one in world.model.executions() if one.state == "RUNNING"]:
         _report(world, step, [step.rng.choice(running)])
@@ -642,6 +674,8 @@ OPERATIONS: dict[Operation, tuple[int, str | None]] = {
     change_executions: (10, None),
     work: (25, None),
     work_as_parent: (25, "trees"),
+    work_as_long_flow: (30, "long flows"),
+    cancel_flow: (8, "long flows"),
     tree_calls.send_signal: (5, "trees"),
     tree_calls.misuse_tree: (2, "trees"),
     key_calls.send: (25, "job keys"),

@@ -37,6 +37,7 @@ RULES = {
     18: "Replays and other runs of a job wait exactly while its overlap policy has no place for them.",
     19: "An execution with `fifo` overtakes no other such execution that could start, unless it is a probe.",
     20: "An unsuccessful run counts against a recurring job until a success makes up for it, even once it is removed.",
+    21: "A cancelled flow's cleanups start once, when its tree has stopped. A round begins with an empty journal.",
 }
 _MOST_LEASES_UNSERVED = 2
 

@@ -41,9 +41,11 @@ SEEDS = {
     # Fair shares would reorder the jobs that have `fifo`.
     6007: "",
     7053: "close_circuits switch_streaks",
+    8018: "cancel_flow work_as_long_flow",
 }
 # The rare states that seeds must reach.
 REACHED = {4037: {"paced handler", "open breaker"}, 7053: {"open breaker", "spared probe"}}
+REACHED[8018] = {"cleanup", "later round", "unclaimed step"}
 # Between them, these have workflows, calendars, deployments, trees, job keys, searches, outages and `fifo`.
 SHORT_SEEDS = (10, 1052, 2116, 4037, 6007)
 # The first seeds that detect the mutants. The search continues from here if the random draws change.
@@ -69,7 +71,7 @@ def test_every_operation_must_be_drawn_by_some_seed() -> None:
 
 @pytest.mark.soak
 @pytest.mark.parametrize(
-    "seed", [1, 2, 3, 5, 6, 17, 2110, 4017, 4053, 4066, 4076, 4103, 5000, 5009, 6000, 6001, 6003, 7010]
+    "seed", [1, 2, 3, 5, 6, 17, 2110, 4017, 4053, 4066, 4076, 4103, 5000, 5009, 6000, 6001, 6003, 7010, 8009, 8012]
 )
 def test_the_rules_hold_for_further_seeds(seed: int) -> None:
     faults = trial.run(seed).faults

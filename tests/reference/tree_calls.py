@@ -157,7 +157,7 @@ def make_step(world: World, step: Step, execution: Execution) -> None:
     _compare("the claim", (response.claimed, response.result), (entry.outcome == "PENDING", entry.value), JOURNAL_RULE)
     if response.claimed:
         execution.family.step_keys[name] = is_own, renewals
-        _check_key(execution, name, renewals, response.step_key, is_own=is_own)
+        check_key(execution, name, renewals, response.step_key, is_own=is_own)
     outcome = rng.choice(("PENDING", "DONE", "DONE", *(("FAILED",) * 4 + ("RESULT_LOST",) if call else ())))
     if not response.claimed or outcome == "PENDING":
         return
@@ -178,7 +178,7 @@ def make_step(world: World, step: Step, execution: Execution) -> None:
         _check_wait(world, step, execution, Wait(signal=PAUSE, repeat=repeat), 100_000)
 
 
-def _check_key(execution: Execution, name: str, renewals: int, key: str, *, is_own: bool) -> None:
+def check_key(execution: Execution, name: str, renewals: int, key: str, *, is_own: bool) -> None:
     _compare("whether the step has its own key", bool(key), is_own, JOURNAL_RULE)
     if is_own:
         seen = execution.family.seen_keys

@@ -5,7 +5,21 @@ Unlike the cluster, the model keeps no counts. It derives every wait from the st
 
 from dataclasses import replace
 
-from tests.reference.jobs import ENDS, PAUSE, PAUSED_STEP, SLEEP, Entry, Execution, Family, Job, Spawn, Upload, Wait, ms
+from tests.reference.jobs import (
+    CLEANUPS,
+    ENDS,
+    PAUSE,
+    PAUSED_STEP,
+    SLEEP,
+    Entry,
+    Execution,
+    Family,
+    Job,
+    Spawn,
+    Upload,
+    Wait,
+    ms,
+)
 from tests.reference.journals import Journals
 
 
@@ -276,5 +290,6 @@ class Trees(Journals):
 
     def _cancel_family(self, family: Family) -> None:
         family.is_cancelled = family.is_used
-        for spawn in family.spawns.values():
-            self._cancel_spawn(spawn)
+        for key, spawn in family.spawns.items():
+            if key != CLEANUPS:
+                self._cancel_spawn(spawn)

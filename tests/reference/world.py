@@ -12,9 +12,9 @@ from raftsched.state.queries.feed import FeedFilter, read_batch
 from tests.reference.deployments import Resource
 from tests.reference.jobs import MINUTE_MS
 from tests.reference.jobs import Job as ModelJob
+from tests.reference.long_flows import LongFlows
 from tests.reference.node import READY_ENOUGH, Wire
 from tests.reference.specs import TENANT, TENANT_LIMIT, calendar_of
-from tests.reference.turns import Turns
 
 NAMESPACES = ("default", "staging")
 
@@ -74,7 +74,7 @@ class World:
     def __init__(self, wire: Wire, features: frozenset[str]) -> None:
         self.wire, self.node, self.features = wire, wire.node, features
         self.sessions = self.node.open()
-        self.model = Turns(self.node.now_ms)
+        self.model = LongFlows(self.node.now_ms)
         self.clients: dict[str, SyncClient] = {namespace: wire.client(namespace) for namespace in NAMESPACES}
         self.client = self.clients["default"]
         # The application's file for each namespace.

@@ -33,6 +33,7 @@ from tests.sim.actors.specs import CHANGES_MS
 from tests.sim.actors.trees import TreeClient, TreeWorker, slow_trees
 from tests.sim.actors.worker import SimWorker
 from tests.sim.checks.bulk_watch import small_steps
+from tests.sim.checks.cleanup_watch import CleanupWatch
 from tests.sim.checks.final_checks import StateView, check_final_state, is_drained
 from tests.sim.checks.job_key_watch import JobKeyWatch
 from tests.sim.checks.ledger import Ledger
@@ -257,13 +258,15 @@ class Simulation:
         self.witness.nodes = self.nodes
         worker_type = ServiceWorker if settings.has_services else SimWorker
         client_type = deployments.Deployer if settings.has_deployments else SimClient
-        self._trees = TreeWatch(self.ledger)
+        self._trees, self._cleanups = TreeWatch(self.ledger), CleanupWatch(self.ledger)
         if settings.has_trees:
-            worker_type, client_type = partial(TreeWorker, watch=self._trees), partial(TreeClient, watch=self._trees)
+            worker_type = partial(TreeWorker, watch=self._trees, cleanups=self._cleanups)
+            client_type = partial(TreeClient, watch=self._trees)
+            self.witness.on_execution_changed = self._cleanups.execution_changed
             self.witness.on_new_entry = self._trees.entry_applied
-        self._job_keys = JobKeyWatch(self.ledger)
+        self._job_keys = JobKeyWatch(self.ledger, self._cleanups)
         if settings.has_keys:
-            worker_type = partial(KeyWorker, watch=self._trees, key_watch=self._job_keys)
+            worker_type = partial(KeyWorker, watch=self._trees, cleanups=self._cleanups, key_watch=self._job_keys)
             client_type = partial(KeyClient, watch=self._trees, key_watch=self._job_keys)
             self.witness.on_execution_changed = self._job_keys.execution_changed
         self._schedules = ScheduleWatch(self.ledger)
@@ -519,6 +522,7 @@ class Simulation:
         if self.settings.has_keys:
             self._job_keys.check_finally()
         if self.settings.has_trees:
+            self._cleanups.check_finally()
             return self._trees.check_finally(StateView(engine.machine, engine.store))
         if self.settings.has_schedules:
             return self._schedules.check_finally(StateView(engine.machine, engine.store), until_ms)

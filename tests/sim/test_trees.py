@@ -18,7 +18,7 @@ SETTINGS = Settings(fault_s=8.0, clients=1, plan=FaultPlan(("crashes", "workers"
 
 def test_parents_spawn_and_wait_while_nodes_and_workers_crash() -> None:
     unseen = {"interrupted uploads", "SUSPEND", "DONE", "reads of handled failures", "deleted trees"}
-    unseen.add("pauses between tries")
+    unseen |= {"pauses between tries", "'cleanups'", "'rounds'", "unclaimed steps"}
     for seed in range(1, 60, 8):
         summary = simulate(seed, settings=SETTINGS).summary
         if not (unseen := {event for event in unseen if event not in summary}):
@@ -53,6 +53,8 @@ def test_trees_survive_an_upgrade(seed: int) -> None:
         pytest.param(tree_mutants.forgets_the_key_of_a_spawn, "a child is made twice", 1, marks=pytest.mark.soak),
         pytest.param(tree_mutants.leaves_a_failure_unhandled, "a settled outcome", 1, marks=pytest.mark.soak),
         pytest.param(tree_mutants.leases_below_a_cancel, "after the cancel of its ancestor", 1, marks=pytest.mark.soak),
+        pytest.param(tree_mutants.cleans_up_before_its_children, "a cleanup of job", 1, marks=pytest.mark.soak),
+        pytest.param(tree_mutants.forgets_the_cleanups_in_a_new_round, "has not run", 1, marks=pytest.mark.soak),
     ],
 )
 def test_a_mutant_is_detected(

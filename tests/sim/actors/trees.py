@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextlib import contextmanager
 from datetime import timedelta
 from functools import partial
+from hashlib import sha256
 from typing import Any
 from unittest import mock
 
@@ -33,8 +34,9 @@ from raftsched.v1.child_pb2 import JournalEntry
 from tests.sim.actors.client import NoResponse, SimClient
 from tests.sim.actors.worker import SimWorker
 from tests.sim.actors.worker_state import LeasedExecution, Result
+from tests.sim.checks.cleanup_watch import CleanupWatch
 from tests.sim.checks.journal_watch import identity_of, is_settled
-from tests.sim.checks.tree_watch import Origin, TreeWatch
+from tests.sim.checks.tree_watch import FIRST_CLEANUP, Origin, TreeWatch
 from tests.sim.world.calls import CallResult
 from tests.sim.world.timeline import MILLISECOND_US, Violation
 
@@ -43,6 +45,9 @@ SIGNAL = "paid"
 MAX_ATTEMPTS = 3
 _LEAVES = ("quick", "quick", "quick", "slow", "moody")
 _DEPTH = 2
+# The steps before a job continues as new, and the end of its payload afterwards.
+_FIRST_STEPS = ("fetch", "store")
+_SECOND_ROUND = "/again"
 _WALK_EVERY_ENTRIES = 8
 _UNKNOWN_OUTCOMES = ("UNAVAILABLE", "RESOURCE_EXHAUSTED", "DEADLINE_EXCEEDED")
 _DEDUP_METHODS = {"Claim": "claim", "Complete": "complete"}
@@ -74,9 +79,18 @@ def draw_job(handler: str, origin: Origin, rng: random.Random) -> job_pb2.Job:
 class TreeWorker(SimWorker):
     """A worker that also has the handler PARENT."""
 
-    def __init__(self, number: int, *, watch: TreeWatch, **parts: Any) -> None:
+    def __init__(self, number: int, *, watch: TreeWatch, cleanups: CleanupWatch, **parts: Any) -> None:
         super().__init__(number, **parts)
-        self._watch = watch
+        self._watch, self._cleanups = watch, cleanups
+
+    def _begin(self, leased: LeasedExecution) -> None:
+        if leased.payload.endswith(_SECOND_ROUND):
+            leased.payload = leased.payload.removesuffix(_SECOND_ROUND)
+            self._watch.second_round[leased.job_id].add(leased.token)
+        elif any(token < leased.token for token in self._watch.second_round[leased.job_id]):
+            raise Violation(f"job {leased.job_id} is back in its first round")
+        self._cleanups.begun.append(leased)
+        super()._begin(leased)
 
     def _finish(self, leased: LeasedExecution) -> None:
         if leased.handler == PARENT:
@@ -88,6 +102,10 @@ class TreeWorker(SimWorker):
         """Runs one or two stages. A job has the same waits in each attempt, but never the same lists."""
         script, depth = random.Random(leased.job_id), Origin.parse(leased.payload).depth
         lease = {"execution_id": leased.execution, "token": leased.token}
+        is_long = self._watch.is_long.setdefault(leased.job_id, leased.has_detailed_journals and leased.job_id % 4 > 0)
+        is_first_round = is_long and leased.token not in self._watch.second_round[leased.job_id]
+        if is_first_round and (ending := (yield from self._first_round(leased, depth))):
+            return ending
         settled = yield from self._read_journal(leased)
         # The outcomes that this run has got since its last spawn. The next spawn makes them final.
         outcomes: list[JournalEntry] = []
@@ -144,6 +162,44 @@ class TreeWorker(SimWorker):
             outcomes.append(response.entry)
         return "returns"
 
+    def _first_round(self, leased: LeasedExecution, depth: int) -> Handler:
+        """Names cleanups. Some jobs then make two steps and continue as new. Returns "" if the run goes on."""
+        if not leased.has_detailed_journals:
+            # A newer lease has decided that the job is long.
+            return "fails"
+        job, lease = leased.job_id, {"execution_id": leased.execution, "token": leased.token}
+        for number in range(1 + job % 2):
+            origin = Origin(depth + 1, job, FIRST_CLEANUP + number, size=1)
+            cleanup = job_pb2.Job(handler=self._rng.choice(("quick", "slow")), payload=origin.payload())
+            yield child_pb2.SetCleanupRequest(**lease, name=str(number), cleanup=cleanup)
+            if number and job % 3:
+                yield child_pb2.SetCleanupRequest(**lease, name=str(number), repeat=1)
+                self._cleanups.withdrawn.add(origin)
+            else:
+                self._cleanups.named[job].add(origin)
+        if job % 4 != 1:
+            return ""
+        seed = ""
+        for name in _FIRST_STEPS:
+            run_key = f"{job}@{leased.scheduled_for_ms}"
+            call = child_pb2.StepCall(execution_id=leased.execution, uses_own_key=True)
+            fields = {"key": f"{run_key}/step/{name}", "token": leased.token, "step": call}
+            if seed:
+                key = f"{run_key}-{sha256((seed + name).encode()).hexdigest()[:16]}"
+                self._ledger.count("unclaimed steps")
+            else:
+                claim = dedup_pb2.ClaimRequest(**fields, execution_id=leased.execution, keep_while_unfinished=True)
+                if not (key := (yield claim).step_key):
+                    continue
+            self._watch.journals.check_key(job, name, key)
+            if self._rng.random() < 0.1:
+                return "fails"
+            call.claims_next, call.is_unclaimed = True, bool(seed)
+            seed = (yield dedup_pb2.CompleteRequest(**fields)).step_key_seed
+        yield child_pb2.ContinueAsNewRequest(**lease, payload=(leased.payload + _SECOND_ROUND).encode())
+        self._ledger.count("rounds")
+        return "fails" if self._rng.random() < 0.1 else "suspends"
+
     def _read_journal(self, leased: LeasedExecution) -> Generator[Message, Any, dict[object, JournalEntry]]:
         """Returns the settled entries by identity."""
         if not leased.journal_entries:
@@ -151,6 +207,8 @@ class TreeWorker(SimWorker):
         response = yield child_pb2.GetJournalRequest(execution_id=leased.execution, token=leased.token)
         if len(response.entries) < leased.journal_entries:
             raise Violation(f"execution {leased.execution} has {leased.journal_entries} entries, but reads {response}")
+        if any(entry.name in _FIRST_STEPS for entry in response.entries):
+            raise Violation(f"execution {leased.execution} reads the journal of its first round: {response}")
         self._watch.journals.check_read(leased.job_id, response)
         if any(entry.handled for entry in response.entries):
             self._ledger.count("reads of handled failures")

@@ -32,6 +32,7 @@ class LeasedExecution:
     is_done: bool = False
     journal_entries: int = 0
     keeps_long_output: bool = False
+    has_detailed_journals: bool = False
 
     @property
     def key(self) -> str:
@@ -185,6 +186,7 @@ def executions_of(batch: worker_pb2.LeaseBatch, kinds: list[worker_pb2.JobKind])
             upstreams=upstreams.get(execution, []),
             journal_entries=batch.journal_entries.get(execution, 0),
             keeps_long_output=batch.keeps_long_output,
+            has_detailed_journals=batch.has_detailed_journals,
         )
         found.append(leased)
     return found

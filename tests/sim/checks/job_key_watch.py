@@ -16,6 +16,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.store import rows
 from tests.sim.actors.worker_state import LeasedExecution
 from tests.sim.checks.accounting import OVER
+from tests.sim.checks.cleanup_watch import CleanupWatch
 from tests.sim.checks.ledger import Ledger
 from tests.sim.checks.tree_watch import Origin
 from tests.sim.world.timeline import Violation
@@ -49,8 +50,8 @@ class Send:
 class JobKeyWatch:
     """Compares the calls of clients with the leases and runs that follow. Raises Violation."""
 
-    def __init__(self, ledger: Ledger) -> None:
-        self._ledger = ledger
+    def __init__(self, ledger: Ledger, cleanups: CleanupWatch) -> None:
+        self._ledger, self._cleanups = ledger, cleanups
         # By payload, which is unique.
         self.sends: dict[str, Send] = {}
         # The cancels, by key or by id, that were not refused.
@@ -76,6 +77,7 @@ class JobKeyWatch:
     def execution_changed(self, context: ApplyContext, execution: int, execution_row: bytes) -> None:
         row = rows.ExecutionRow.unpack(execution_row)
         self.separates_tenants = context.level >= levels.KEYS_OF_TENANTS
+        self._cleanups.execution_changed(context, execution, execution_row)
         if row.status in OVER:
             self._begun.discard(execution)
             if row.replayed_as not in (0, rows.DISCARDED) and execution not in self.replayed and row.job in self._keys:
@@ -101,6 +103,9 @@ class JobKeyWatch:
             # A job whose ancestors retention has removed is an ordinary job.
             if self._roots[row.job] not in self._ledger.archive.payloads:
                 raise Violation(f"job {job} has begun before the end of job {row.job}, a descendant with its key")
+        for root in (self._roots[cleanup.parent] for cleanup in self._cleanups.unfinished()):
+            if root != job and self._keys.get(root) == key and root not in self._ledger.archive.payloads:
+                raise Violation(f"job {job} has begun before the end of a cleanup below job {root}, which has its key")
         for row in filter(is_rival, (self._leased[one.execution] for one in self.ignoring if not one.is_over)):
             # After the grant timeout, a delayed heartbeat may have lost the lease.
             if (session := context.sessions.get(row.session)) and context.now_ms < row.leased_ms + session.ttl_ms // 2:

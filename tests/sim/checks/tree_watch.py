@@ -19,6 +19,8 @@ from tests.sim.checks.ledger import Ledger
 from tests.sim.world.timeline import Violation
 
 CHECK_EVERY_MS = 500
+# Each cleanup is a list of one, with a number from here on in `Origin.spawn`.
+FIRST_CLEANUP = 100
 
 
 class Origin(NamedTuple):
@@ -31,6 +33,10 @@ class Origin(NamedTuple):
     token: int = 0
     size: int = 0
     position: int = 0
+
+    @property
+    def is_cleanup(self) -> bool:
+        return self.spawn >= FIRST_CLEANUP
 
     @classmethod
     def parse(cls, payload: str) -> "Origin":
@@ -59,6 +65,10 @@ class TreeWatch:
         self.deletable: set[int] = set()
         # For each root that a client has tried to delete: whether that is confirmed.
         self.deleted: dict[int, bool] = {}
+        # For each parent job: whether it names cleanups, skips claims and loops. Its first lease decides that.
+        self.is_long: dict[int, bool] = {}
+        # For each job that has continued as new: the tokens of the leases in its second round.
+        self.second_round: defaultdict[int, set[int]] = defaultdict(set)
         self._origins: dict[int, Origin] = {}
         self._children: defaultdict[int, list[int]] = defaultdict(list)
         self._checked_ms = 0
@@ -78,12 +88,13 @@ class TreeWatch:
         for token, execution in sorted(self._ledger.granted):
             if self.deleted and execution not in executions:
                 continue
-            for ancestor in self._ancestors(executions[execution].job):
+            job = executions[execution].job
+            for ancestor in () if self._origins[job].is_cleanup else self._ancestors(job):
                 if ancestor in self.cancelled and token >> TOKEN_POSITION_BITS > self.cancelled[ancestor]:
                     raise Violation(f"execution {execution} was leased after the cancel of its ancestor {ancestor}")
         # Retention may have cut a tree apart before its deletion.
         removed = {row.job for row in self._ledger.archive.executions.values()}
-        for job in view.jobs():
+        for job in (job for job in view.jobs() if not self._origins[job].is_cleanup):
             if self.deleted.get((line := [job, *self._ancestors(job)])[-1]) and removed.isdisjoint(line[1:]):
                 raise Violation(f"job {job} has outlasted the deletion of its tree {line[-1]}")
         return f"{len(self._origins)} jobs in trees"

@@ -4,8 +4,8 @@ from contextlib import AbstractContextManager
 from typing import Any
 from unittest import mock
 
-from raftsched.state.rules.children import waiting
-from raftsched.store.executions import families, journals, trees
+from raftsched.state.rules.children import cleanups, waiting
+from raftsched.store.executions import families, journals, trees, winding_down
 
 
 def forgets_an_early_wake_up() -> AbstractContextManager[Any]:
@@ -32,3 +32,12 @@ def leaves_a_failure_unhandled() -> AbstractContextManager[Any]:
 def leases_below_a_cancel() -> AbstractContextManager[Any]:
     """A descendant can be leased until the steps of the cancel reach it."""
     return mock.patch.object(trees, "are_cancelled", return_value=False)
+
+
+def cleans_up_before_its_children() -> AbstractContextManager[Any]:
+    """A flow's cleanups start while its children are still winding down."""
+    return mock.patch.object(winding_down, "first_child", return_value=0)
+
+
+def forgets_the_cleanups_in_a_new_round() -> AbstractContextManager[Any]:
+    return mock.patch.object(cleanups, "hand_over")

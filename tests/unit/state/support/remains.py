@@ -21,7 +21,7 @@ import numpy as np
 from raftsched.dispatch.reclaim_loop import ReclaimLoop
 from raftsched.dispatch.sweep_loop import SweepLoop
 from raftsched.internal.v1 import alerting_pb2, command_pb2, grants_pb2
-from raftsched.model.errors import JobFinished
+from raftsched.model.errors import JobFinished, JobNotFound
 from raftsched.model.limits import DAY_MS, HOUR_MS, RETENTION_AGE_MAX_MS
 from raftsched.model.retention import RetentionSettings
 from raftsched.state.commands.calendars import unpack_calendar
@@ -97,7 +97,7 @@ class _Ending(Node):
         for session in [*self.machine.sessions]:
             self._must(command_pb2.CloseSession(session=session))
         self._run_until_idle()
-        spared = []
+        spared, newest = [], self.machine.counters.jobs
         # Downstream jobs come first, because the end of an upstream may start them.
         # Children come last, because their parents need them.
         for job in sorted(self._jobs(), key=lambda job: job if families.range_of(self.machine.view(), job) else -job):
@@ -115,10 +115,21 @@ class _Ending(Node):
         self._cancel_started_steps()
         for key, _ in self.table("dead_letters") if not deletes else ():
             self._must(command_pb2.DiscardDeadLetters(executions=keys.pack_id(keys.unpack_dead_letter(key)[2])))
+        self._end_cleanups(newest)
+
+    def _end_cleanups(self, newest: int) -> None:
+        """Cancels the jobs after `newest`, which cancels have started. A parent's follow those of its children."""
+        self._run_until_idle()
+        while started := [job for job in self._jobs() if job > newest]:
+            newest = max(started)
+            for job in started:
+                self._must(command_pb2.CancelJob(job=job))
+            self._run_until_idle()
 
     def _delete(self, job: int) -> None:
+        # A deleted child's family stays while it waits for a cleanup.
         if is_parent := any(families.of_job(self.machine.view(), job)):
-            self._must(command_pb2.CancelJob(job=job), unless=JobFinished)
+            self._must(command_pb2.CancelJob(job=job), unless=(JobFinished, JobNotFound))
             self._run_until_idle()
         self._must(command_pb2.DeleteJob(job=job))
         if is_parent:
