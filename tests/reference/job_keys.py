@@ -56,8 +56,7 @@ class JobKeys(Trees):
         """Returns the unfinished descendants of the key's ended jobs."""
         children = [job for job in self.present() if job.ancestors and job.state not in ENDS]
         # No cancel reaches a cleanup or its descendants.
-        spared = [job for job in children if job.is_cleanup or any(one.job.is_cleanup for one in job.ancestors)]
-        roots = {job: self.root_of(job) for job in children if job not in spared}
+        roots = {job: self.root_of(job) for job in children if not job.is_of_cleanup}
         return [job for job, root in roots.items() if key_of(root.spec) == key_of(spec) and root.state in ENDS]
 
     def _cancel_orphans(self, spec: JobSpec, tenant: str = "") -> list[Job]:
@@ -182,6 +181,7 @@ class JobKeys(Trees):
         if spec.max_delay is not None:
             time_ms = min(time_ms, job.created_ms + ms(spec.max_delay))
         job.spec = spec
+        job.forget_outdated_signals()
         for one in job.executions:
             one.is_before_change = one not in job.unfinished
         if not job.has_fired:

@@ -134,6 +134,8 @@ class Family:
     is_cancelled: bool = False
     # The execution has sent a page, or has made a wait.
     has_begun: bool = False
+    # It has made a wait, even if a replay has forgotten that.
+    has_waited: bool = False
     # It has waited for children before its first spawn.
     waits_first: bool = False
     # The last wait that had the outcome SUSPEND.
@@ -442,6 +444,12 @@ class Job:
         """Whether it has queued or backfilled ticks left to start, which outlast its schedule."""
         return bool(self.queued) or self.is_backfilling
 
+    def forget_outdated_signals(self) -> None:
+        """Call when a job that has not begun gets a new payload."""
+        for name in [name for name in self.signals if self.sent_for[name] != self.spec.payload]:
+            del self.signals[name]
+            self.shared_signals.pop(name, None)
+
     def is_backfilled(self, time_ms: int) -> bool:
         """Whether a backfill has run the tick in this job or in a transitive upstream."""
         return any(
@@ -469,6 +477,11 @@ class Job:
     @property
     def is_cleanup(self) -> bool:
         return bool(self.parent and (spawn := self.parent.family.spawns.get(CLEANUPS)) and self in spawn.children)
+
+    @property
+    def is_of_cleanup(self) -> bool:
+        """Whether it is a cleanup or descends from one."""
+        return self.is_cleanup or any(one.job.is_cleanup for one in self.ancestors)
 
     @property
     def is_spawn_cancelled(self) -> bool:

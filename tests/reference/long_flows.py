@@ -62,6 +62,8 @@ class LongFlows(Turns):
 
     def _is_key_held(self, job: Job) -> bool:
         roots = [root for flow, root in self._cleaning.items() if flow.family.is_cleaning]
+        # A cleanup that has failed may have left children.
+        roots += [root for flow, root in self._roots.items() if flow.family.unfinished and flow.job.is_of_cleanup]
         is_afresh = any(one.family.is_cancelled for one in job.executions)
         return super()._is_key_held(job) or any(
             key_of(root.spec) == key_of(job.spec) for root in roots if root is not job or is_afresh

@@ -253,6 +253,8 @@ class Model:
         for one in job.executions:
             one.is_before_change |= spec.payload != job.spec.payload
         job.spec = spec
+        if not job.executions:
+            job.forget_outdated_signals()
         if spec.overlap != "QUEUE":
             self.drop_queued(job)
         return True

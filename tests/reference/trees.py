@@ -50,7 +50,7 @@ class Trees(Journals):
 
     def check_wait(self, parent: Execution, wait: Wait, timeout_ms: int | None) -> Entry:
         family = parent.family
-        family.has_begun = True
+        family.has_begun = family.has_waited = True
         family.waits_first |= not (wait.signal or family.spawns)
         wait = family.resolved(wait)
         if wait.identity not in family.journal:
@@ -272,7 +272,7 @@ class Trees(Journals):
     def _note_orphans(self, parent: Execution) -> None:
         root = [parent, *parent.job.ancestors][-1]
         calls = [entry_type for entry_type, _, _ in root.family.journal]
-        if not root.strict and "WAIT" in (calls[-1:] if root.strict is None else calls):
+        if not root.strict and ("WAIT" in calls[-1:] if root.strict is None else root.family.has_waited):
             root.family.may_be_warned = True
         elif root.job.limits_overlap:
             root.job.orphaned.append(parent)

@@ -26,6 +26,8 @@ from tests.unit.state.support.updates import update
 LARGE = bytes(SMALL_PAYLOAD_MAX_BYTES + 1)
 # Windows of time, whose rows depend on the clock.
 HISTORIES = ("queue_history", "handler_history")
+# Single rows that only a longer history needs.
+OF_COMPACTION = (b"compacted", b"compaction_pass", b"repacked")
 
 
 def round_of(flow: Flow) -> int:
@@ -343,7 +345,8 @@ def test_many_rounds_leave_no_more_than_ten_do(node: Node, kind: str, rounds: in
             node.tick(10_000)
             settle(node)
             node.reclaim_all(age_ms=1_000, event_age_ms=1_000)
-        return {name: len(found) for name, found in node.dump().items() if name not in HISTORIES}
+        tables = {name: found for name, found in node.dump().items() if name not in HISTORIES}
+        return {name: sum(key not in OF_COMPACTION for key, _ in found) for name, found in tables.items()}
 
     few = rows_after(10)
     many = rows_after(rounds)
