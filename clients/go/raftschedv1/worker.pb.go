@@ -1432,8 +1432,13 @@ type LeaseBatch struct {
 	AllowsLargeSteps bool `protobuf:"varint,23,opt,name=allows_large_steps,json=allowsLargeSteps,proto3" json:"allows_large_steps,omitempty"`
 	// True if the cluster understands StepCall.uses_own_key, is_retried and end_order, and CheckWaitRequest.sleep.
 	HasDetailedJournals bool `protobuf:"varint,24,opt,name=has_detailed_journals,json=hasDetailedJournals,proto3" json:"has_detailed_journals,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// The number of earlier rounds of each flow that has continued as new, by execution id. It decides the idempotency
+	// key outside steps; see rule J22 of docs/journal-protocol.md.
+	Rounds map[uint64]uint64 `protobuf:"bytes,25,rep,name=rounds,proto3" json:"rounds,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// The executions that have a cleanup from an earlier run or round; see rule J21.
+	WithCleanups  []uint64 `protobuf:"fixed64,26,rep,packed,name=with_cleanups,json=withCleanups,proto3" json:"with_cleanups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LeaseBatch) Reset() {
@@ -1618,6 +1623,20 @@ func (x *LeaseBatch) GetHasDetailedJournals() bool {
 		return x.HasDetailedJournals
 	}
 	return false
+}
+
+func (x *LeaseBatch) GetRounds() map[uint64]uint64 {
+	if x != nil {
+		return x.Rounds
+	}
+	return nil
+}
+
+func (x *LeaseBatch) GetWithCleanups() []uint64 {
+	if x != nil {
+		return x.WithCleanups
+	}
+	return nil
 }
 
 // The W3C trace context of the call that led to some executions of a batch.
@@ -3750,7 +3769,7 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\n" +
 	"pool_total\x18\x05 \x01(\x04R\tpoolTotal\x12#\n" +
 	"\rpool_prefetch\x18\x06 \x01(\rR\fpoolPrefetchB\b\n" +
-	"\x06_slots\"\xc6\b\n" +
+	"\x06_slots\"\xe4\t\n" +
 	"\n" +
 	"LeaseBatch\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12#\n" +
@@ -3776,13 +3795,18 @@ const file_raftsched_v1_worker_proto_rawDesc = "" +
 	"\x11keeps_long_output\x18\x15 \x01(\bR\x0fkeepsLongOutput\x12.\n" +
 	"\x13allows_start_claims\x18\x16 \x01(\bR\x11allowsStartClaims\x12,\n" +
 	"\x12allows_large_steps\x18\x17 \x01(\bR\x10allowsLargeSteps\x122\n" +
-	"\x15has_detailed_journals\x18\x18 \x01(\bR\x13hasDetailedJournals\x1aY\n" +
+	"\x15has_detailed_journals\x18\x18 \x01(\bR\x13hasDetailedJournals\x12<\n" +
+	"\x06rounds\x18\x19 \x03(\v2$.raftsched.v1.LeaseBatch.RoundsEntryR\x06rounds\x12#\n" +
+	"\rwith_cleanups\x18\x1a \x03(\x06R\fwithCleanups\x1aY\n" +
 	"\rProgressEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x122\n" +
 	"\x05value\x18\x02 \x01(\v2\x1c.raftsched.v1.ProgressReportR\x05value:\x028\x01\x1aA\n" +
 	"\x13JournalEntriesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\x8e\x01\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a9\n" +
+	"\vRoundsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x8e\x01\n" +
 	"\fTraceContext\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\x06R\fexecutionIds\x12 \n" +
 	"\vtraceparent\x18\x02 \x01(\tR\vtraceparent\x12\x1e\n" +
@@ -3985,7 +4009,7 @@ func file_raftsched_v1_worker_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_worker_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_raftsched_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_raftsched_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_raftsched_v1_worker_proto_goTypes = []any{
 	(UpstreamState)(0),        // 0: raftsched.v1.UpstreamState
 	(OutputKind)(0),           // 1: raftsched.v1.OutputKind
@@ -4031,8 +4055,9 @@ var file_raftsched_v1_worker_proto_goTypes = []any{
 	(*SessionLost)(nil),       // 41: raftsched.v1.SessionLost
 	nil,                       // 42: raftsched.v1.LeaseBatch.ProgressEntry
 	nil,                       // 43: raftsched.v1.LeaseBatch.JournalEntriesEntry
-	(*RetryPolicy)(nil),       // 44: raftsched.v1.RetryPolicy
-	(ResultEncoding)(0),       // 45: raftsched.v1.ResultEncoding
+	nil,                       // 44: raftsched.v1.LeaseBatch.RoundsEntry
+	(*RetryPolicy)(nil),       // 45: raftsched.v1.RetryPolicy
+	(ResultEncoding)(0),       // 46: raftsched.v1.ResultEncoding
 }
 var file_raftsched_v1_worker_proto_depIdxs = []int32{
 	9,  // 0: raftsched.v1.WorkerMessage.hello:type_name -> raftsched.v1.Hello
@@ -4069,34 +4094,35 @@ var file_raftsched_v1_worker_proto_depIdxs = []int32{
 	14, // 31: raftsched.v1.LeaseBatch.traces:type_name -> raftsched.v1.TraceContext
 	42, // 32: raftsched.v1.LeaseBatch.progress:type_name -> raftsched.v1.LeaseBatch.ProgressEntry
 	43, // 33: raftsched.v1.LeaseBatch.journal_entries:type_name -> raftsched.v1.LeaseBatch.JournalEntriesEntry
-	17, // 34: raftsched.v1.Upstreams.executions:type_name -> raftsched.v1.UpstreamExecution
-	17, // 35: raftsched.v1.Upstreams.others:type_name -> raftsched.v1.UpstreamExecution
-	0,  // 36: raftsched.v1.UpstreamExecution.state:type_name -> raftsched.v1.UpstreamState
-	19, // 37: raftsched.v1.JobKind.unnamed:type_name -> raftsched.v1.UnnamedLimits
-	44, // 38: raftsched.v1.JobKind.retry:type_name -> raftsched.v1.RetryPolicy
-	20, // 39: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
-	23, // 40: raftsched.v1.ClaimStarts.claims:type_name -> raftsched.v1.StartClaim
-	20, // 41: raftsched.v1.ClaimStarts.after:type_name -> raftsched.v1.LeasedExecutions
-	20, // 42: raftsched.v1.Renewed.unlisted:type_name -> raftsched.v1.LeasedExecutions
-	28, // 43: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
-	31, // 44: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
-	45, // 45: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
-	30, // 46: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
-	31, // 47: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
-	34, // 48: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
-	1,  // 49: raftsched.v1.Note.output_kind:type_name -> raftsched.v1.OutputKind
-	20, // 50: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
-	24, // 51: raftsched.v1.Confirm.starts:type_name -> raftsched.v1.StartOutcome
-	2,  // 52: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
-	20, // 53: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
-	34, // 54: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
-	3,  // 55: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
-	4,  // 56: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
-	56, // [56:57] is the sub-list for method output_type
-	55, // [55:56] is the sub-list for method input_type
-	55, // [55:55] is the sub-list for extension type_name
-	55, // [55:55] is the sub-list for extension extendee
-	0,  // [0:55] is the sub-list for field type_name
+	44, // 34: raftsched.v1.LeaseBatch.rounds:type_name -> raftsched.v1.LeaseBatch.RoundsEntry
+	17, // 35: raftsched.v1.Upstreams.executions:type_name -> raftsched.v1.UpstreamExecution
+	17, // 36: raftsched.v1.Upstreams.others:type_name -> raftsched.v1.UpstreamExecution
+	0,  // 37: raftsched.v1.UpstreamExecution.state:type_name -> raftsched.v1.UpstreamState
+	19, // 38: raftsched.v1.JobKind.unnamed:type_name -> raftsched.v1.UnnamedLimits
+	45, // 39: raftsched.v1.JobKind.retry:type_name -> raftsched.v1.RetryPolicy
+	20, // 40: raftsched.v1.Started.leases:type_name -> raftsched.v1.LeasedExecutions
+	23, // 41: raftsched.v1.ClaimStarts.claims:type_name -> raftsched.v1.StartClaim
+	20, // 42: raftsched.v1.ClaimStarts.after:type_name -> raftsched.v1.LeasedExecutions
+	20, // 43: raftsched.v1.Renewed.unlisted:type_name -> raftsched.v1.LeasedExecutions
+	28, // 44: raftsched.v1.Ack.leases:type_name -> raftsched.v1.Completed
+	31, // 45: raftsched.v1.Ack.notes:type_name -> raftsched.v1.Note
+	46, // 46: raftsched.v1.Completed.result_encodings:type_name -> raftsched.v1.ResultEncoding
+	30, // 47: raftsched.v1.Fail.failures:type_name -> raftsched.v1.Failure
+	31, // 48: raftsched.v1.Fail.notes:type_name -> raftsched.v1.Note
+	34, // 49: raftsched.v1.Note.progress:type_name -> raftsched.v1.ProgressReport
+	1,  // 50: raftsched.v1.Note.output_kind:type_name -> raftsched.v1.OutputKind
+	20, // 51: raftsched.v1.Confirm.dead_letters:type_name -> raftsched.v1.LeasedExecutions
+	24, // 52: raftsched.v1.Confirm.starts:type_name -> raftsched.v1.StartOutcome
+	2,  // 53: raftsched.v1.CancelExecution.reason:type_name -> raftsched.v1.CancelReason
+	20, // 54: raftsched.v1.Release.leases:type_name -> raftsched.v1.LeasedExecutions
+	34, // 55: raftsched.v1.LeaseBatch.ProgressEntry.value:type_name -> raftsched.v1.ProgressReport
+	3,  // 56: raftsched.v1.WorkerService.Connect:input_type -> raftsched.v1.WorkerMessage
+	4,  // 57: raftsched.v1.WorkerService.Connect:output_type -> raftsched.v1.ServerMessage
+	57, // [57:58] is the sub-list for method output_type
+	56, // [56:57] is the sub-list for method input_type
+	56, // [56:56] is the sub-list for extension type_name
+	56, // [56:56] is the sub-list for extension extendee
+	0,  // [0:56] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_worker_proto_init() }
@@ -4144,7 +4170,7 @@ func file_raftsched_v1_worker_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_worker_proto_rawDesc), len(file_raftsched_v1_worker_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   41,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

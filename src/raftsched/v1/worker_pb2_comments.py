@@ -72,6 +72,8 @@ COMMENTS = {
     'raftsched.v1.LeaseBatch.allows_start_claims': 'Always true: the cluster understands ClaimStarts and Failure.cancels.',
     'raftsched.v1.LeaseBatch.allows_large_steps': "Always true: a step's result may have 1 MiB.",
     'raftsched.v1.LeaseBatch.has_detailed_journals': 'True if the cluster understands StepCall.uses_own_key, is_retried and end_order, and CheckWaitRequest.sleep.',
+    'raftsched.v1.LeaseBatch.rounds': 'The number of earlier rounds of each flow that has continued as new, by execution id. It decides the idempotency key outside steps; see rule J22 of docs/journal-protocol.md.',
+    'raftsched.v1.LeaseBatch.with_cleanups': 'The executions that have a cleanup from an earlier run or round; see rule J21.',
     'raftsched.v1.TraceContext': 'The W3C trace context of the call that led to some executions of a batch.',
     'raftsched.v1.TraceContext.is_link': 'True for a recurring job: start a new trace and link it to the call. If false, make the attempt a child span of the call.',
     'raftsched.v1.Receipt': 'Confirms that the LeaseBatch with this token has arrived.',
