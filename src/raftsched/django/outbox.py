@@ -152,6 +152,9 @@ class _Rows:
     def record_error(self, rows: Sequence[Claimed], error: str) -> None:
         self._update(_is_among(_keys(rows)), error=error)
 
+    def hold(self, row: Claimed, error: str, until_ms: int) -> None:
+        self._update(_is_among(_keys([row])) & Q(due_ms__isnull=False), error=error, due_ms=due_at(until_ms))
+
     def count(self) -> tuple[int, int | None, int]:
         oldest_ms = Min("written_ms", filter=Q(due_ms__isnull=False))
         with committed_rows(self._database) as rows:

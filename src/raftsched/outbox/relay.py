@@ -17,7 +17,8 @@ earlier row of that key keeps waiting. A cancel by key counts as a row with that
 *addressed* row (see signal_rows.py) only after the row of its job, and after the earlier rows with the same address.
 
 Rows may also name one job in different ways, as a signal by its id and a cancel by its key do. Only the cluster can
-tell, so `_overtaken` keeps the order of all of a handler's rows that might.
+tell, so `_overtaken` keeps the order of all of a handler's rows that might. A signal for which its flow is not ready
+is *held*, and only later signals wait behind it; see held_signals.py.
 
 The changes of named schedules keep their order too; see schedule_order.py. A save or a removal also deletes the earlier
 changes of its schedules that are set aside, whose retry would undo it. A change needs no `memory`: no later change is
@@ -50,6 +51,7 @@ from raftsched.client.errors import (
     NodeTooOld,
     PermissionDenied,
     RaftschedError,
+    SignalConflict,
     Unauthenticated,
     Unavailable,
 )
@@ -58,9 +60,10 @@ from raftsched.client.internal.stored_jobs import create_each, stored_key, store
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.sync import SyncClient
 from raftsched.client.tasks.cancels import deliver_deferred
-from raftsched.client.tasks.signals import find_job
+from raftsched.client.tasks.signals import find_jobs
 from raftsched.outbox import schedule_order, time_limits
 from raftsched.outbox.cancel_rows import cancel_of, is_cancel, key_of
+from raftsched.outbox.held_signals import FIRST_ROUND_MS, HELD, Flow, is_held, is_past, payload_digest, read_flow
 from raftsched.outbox.schedule_rows import Mark, is_schedule, request_of
 from raftsched.outbox.signal_rows import Addressed, addressed_of, has_same_receiver, is_addressed, is_signal
 from raftsched.outbox.table import ROUND_BYTES, Backlog, Claimed, SetAside, Table, ids_that_fit, now_ms
@@ -92,6 +95,8 @@ _CANCEL_IN_DOUBT = (
     " key's present jobs are to be cancelled."
 )
 _REPLACED = "row %d of the outbox is deleted, because row %d changes the same schedule; it was set aside with: %s"
+# The job ids and names of the signals that a round has held so far, with their flows.
+_Held = dict[tuple[int, str], Flow]
 
 
 class _Round(NamedTuple):
@@ -146,8 +151,8 @@ class Relay:
         while claimed := self._claim():
             done = self._send(claimed)
             handed_over += done.registered
-            if done.error is not None:
-                error, rows = done.error, {(row.id, row.request_id) for row in claimed}
+            if done.error is not None or done.registered < len(claimed):
+                error, rows = done.error or error, {(row.id, row.request_id) for row in claimed}
                 if rows <= tried:
                     break
                 tried |= rows
@@ -270,11 +275,12 @@ class Relay:
     def _send(self, claimed: Sequence[Claimed]) -> _Round:
         """Sends the claimed jobs, signals and cancels in order, then the changes. Raises the error of an outage."""
         rounds: list[_Round] = []
+        send_addressed = partial(self._send_addressed, held={})
         own = [*itertools.filterfalse(is_schedule, claimed)]
         ordered = heapq.merge(self._overtaken(own), own, key=lambda row: row.id)
         for are_addressed, group in itertools.groupby(ordered, is_addressed):
             rows = [*group]
-            rounds += map(self._send_addressed, rows) if are_addressed else [self._send_jobs(rows)]
+            rounds += map(send_addressed, rows) if are_addressed else [self._send_jobs(rows)]
         if changes := [*filter(is_schedule, claimed)]:
             rounds += self._send_changes(changes)
         return _Round(sum(one.registered for one in rounds), next((one.error for one in rounds if one.error), None))
@@ -295,33 +301,100 @@ class Relay:
             if row.id < before_id and row.id not in own_ids and row.error is None and _names_a_job(row):
                 yield row
 
-    def _send_addressed(self, row: Claimed) -> _Round:
-        """Sends a row after the earlier ones with its address. If one of those keeps waiting, so does this one."""
-        for earlier in self._claimed_before(row.id, {row.handler}):
-            if has_same_receiver(earlier, row) and (error := self._deliver(earlier).error):
+    def _send_addressed(self, row: Claimed, held: _Held) -> _Round:
+        """Sends a row after the earlier ones with its address. If one of those has failed and waits, so does this."""
+        for earlier in () if is_held(row) else self._claimed_before(row.id, {row.handler}):
+            if has_same_receiver(earlier, row) and not is_held(earlier) and (error := self._deliver(earlier, {}).error):
                 return self._settle([row], {row: error}, {})
-        return self._deliver(row)
+        return self._deliver(row, held)
 
-    def _deliver(self, row: Claimed) -> _Round:
+    def _deliver(self, row: Claimed, held: _Held) -> _Round:
         try:
-            if (pinned := self._pinned(addressed_of(row))) is None:
+            addressed = self._pinned(addressed_of(row))
+            if addressed and not addressed.request.id:
+                addressed = self._choose(addressed, held)
+            if not addressed or self._waits_in_line(addressed, held):
                 return _Round(0, None)
-            BlockingRpc(self._client).run(pinned.deliver)
+            try:
+                BlockingRpc(self._client).run(addressed.deliver)
+            except SignalConflict:
+                flow = self._flow(addressed.request.id)
+                patience_ms = self._memory_ms if flow.has_looped else FIRST_ROUND_MS
+                if flow.has_ended or now_ms() - row.first_claimed_ms >= patience_ms:
+                    raise
+                self._hold(addressed, flow, held)
+                return _Round(0, None)
         except RaftschedError as error:
             return self._settle([row], {row: error}, {})
         return self._settle([row], {}, {})
 
     def _pinned(self, addressed: Addressed) -> Addressed | None:
-        """Returns the row with the id of its receiver, or None if another relay has finished it meanwhile."""
-        if addressed.request.id:
+        """Returns the row with its `last_job_id`, or None if another relay has finished it meanwhile."""
+        if addressed.last_job_id:
             return addressed
         row = addressed.row
         earlier = self._claimed_before(row.id, {row.handler})
         if error := self._send_jobs([one for one in earlier if addressed.follows(one, _order_key(one))]).error:
             raise error
-        job_id = BlockingRpc(self._client).run(partial(find_job, row.handler, addressed.lookup))
-        job = self._table.pin(row, addressed.pinned_to(job_id))
-        return None if job is None else addressed_of(row._replace(job=job))
+        job_ids = BlockingRpc(self._client).run(partial(find_jobs, row.handler, addressed.lookup))
+        return self._pin(addressed, job_ids[-1], self._digest(job_ids[-1]) if job_ids[1:] else "")
+
+    def _digest(self, job_id: int) -> str:
+        return BlockingRpc(self._client).run(partial(payload_digest, job_id))
+
+    def _pin(self, addressed: Addressed, job_id: int, digest: str = "") -> Addressed | None:
+        job = self._table.pin(addressed.row, addressed.pinned_to(job_id, digest))
+        return None if job is None else addressed_of(addressed.row._replace(job=job))
+
+    def _choose(self, signal: Addressed, held: _Held) -> Addressed | None:
+        """Pins a signal to one of its key's two jobs. Returns None if the row is held or gone.
+
+        The newer job cannot begin before the older one ends, so it loses nothing while the choice is open.
+        """
+        row, job_id, name = signal.row, signal.last_job_id, signal.request.signal
+        try:
+            oldest_id = BlockingRpc(self._client).run(partial(find_jobs, row.handler, signal.lookup))[0]
+        except JobNotFound:
+            oldest_id = job_id
+        if oldest_id < job_id:
+            flow = self._flow(oldest_id)
+            earlier = (one.request.signal for one in self._held_before(row) if has_same_receiver(one.row, row))
+            if name in flow.awaited and flow.awaited.isdisjoint(earlier):
+                return self._pin(signal, oldest_id)
+            if name in flow.awaited or not is_past(flow, name, self._client):
+                self._hold(signal, flow, held)
+                return None
+        if self._digest(job_id) != signal.request.request_id:
+            # A send has replaced the arguments, which would have made the job forget the signal.
+            self._table.delete([row])
+            return None
+        return self._pin(signal, job_id)
+
+    def _waits_in_line(self, addressed: Addressed, held: _Held) -> bool:
+        """Holds a pinned signal if an earlier one to its job is held, unless the flow needs this one first."""
+        row, job_id, name = addressed.row, addressed.request.id, addressed.request.signal
+        if not is_signal(row):
+            return False
+        if (flow := held.get((job_id, name))) is None:
+            if not (names := {one.request.signal for one in self._held_before(row) if one.last_job_id == job_id}):
+                return False
+            flow = self._flow(job_id)
+            if name in flow.awaited and names.isdisjoint(flow.awaited):
+                return False
+        self._hold(addressed, flow, held)
+        return True
+
+    def _held_before(self, row: Claimed) -> Iterator[Addressed]:
+        return map(addressed_of, filter(is_held, self._claimed_before(row.id, {row.handler})))
+
+    def _flow(self, job_id: int) -> Flow:
+        return BlockingRpc(self._client).run(partial(read_flow, job_id))
+
+    def _hold(self, signal: Addressed, flow: Flow, held: _Held) -> None:
+        """Leaves the row for the next poll. A suspended flow may take days, so its rows are tried ever less often."""
+        held[signal.last_job_id, signal.request.signal], time_ms = flow, now_ms()
+        pause_ms = min((time_ms - signal.row.first_claimed_ms) // 100, self._claim_ms) if flow.awaited else 0
+        self._table.hold(signal.row, HELD, time_ms + pause_ms)
 
     def _send_jobs(self, claimed: Sequence[Claimed]) -> _Round:
         """Sends the claimed rows, each after the earlier rows of its job key. Raises the error of an outage."""

@@ -9,7 +9,9 @@
 | _CANCEL | a GetJobRequest | only an id |
 
 A name or a key passes on to later jobs. So a relay *pins* the row before it sends it: it stores the id that it has
-found in the SignalJobRequest, and every repeat goes to that job.
+found in the SignalJobRequest, and every repeat goes to that job. If a key has two jobs, it first stores the newer
+one's id as `execution_id`, and its payload's digest as `request_id`. That keeps the row from later jobs and arguments
+until the choice is made; see held_signals.py.
 
 `due_ms` is stored with DUE_OFFSET_MS added. SQL recognizes the row by the prefix of its request id.
 """
@@ -50,16 +52,25 @@ class Addressed(NamedTuple):
     lookup: Lookup
     request: child_pb2.SignalJobRequest
 
+    @property
+    def last_job_id(self) -> int:
+        """The newest job that may get the row; 0 before its first lookup."""
+        return self.request.id or self.request.execution_id
+
     async def deliver(self, client: "Client") -> None:
         """Sends a pinned row."""
         if is_signal(self.row):
+            self.request.ClearField("execution_id")
             await ClientRpc(client).signal(self.request, self.row.request_id)
         else:
             await deliver_deferred(CancelById(self.row.handler, self.request.id), client)
 
-    def pinned_to(self, job_id: int) -> bytes:
-        """Returns the pinned row's `job`. Protobuf merges a field that is appended to a message."""
-        return self.row.job + child_pb2.SignalJobRequest(id=job_id).SerializeToString()
+    def pinned_to(self, job_id: int, digest: str) -> bytes:
+        """Returns the pinned row's `job`. A `digest` leaves the choice open. Protobuf merges appended fields."""
+        pin = child_pb2.SignalJobRequest(id=job_id)
+        if digest:
+            pin = child_pb2.SignalJobRequest(execution_id=job_id, request_id=digest)
+        return self.row.job + pin.SerializeToString()
 
     def follows(self, earlier: Claimed, key: ScopedKey | None) -> bool:
         """Whether an earlier job or cancel, which has this job key, decides what the lookup finds."""

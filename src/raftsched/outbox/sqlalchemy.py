@@ -294,6 +294,10 @@ class _Rows:
     def record_error(self, rows: Sequence[Claimed], error: str) -> None:
         self._write(self._table.update().where(self._is_among(rows)).values(error=error))
 
+    def hold(self, row: Claimed, error: str, until_ms: int) -> None:
+        waiting = self._table.update().where(self._is_among([row]), self._columns.due_ms.is_not(None))
+        self._write(waiting.values(error=error, due_ms=self._due_at(until_ms)))
+
     def count(self) -> tuple[int, int | None, int]:
         row = self._columns
         oldest = sql.func.min(sql.case((row.due_ms.is_not(None), row.written_ms)))

@@ -128,6 +128,12 @@ class Table(Protocol):
     def record_error(self, rows: Sequence[Claimed], error: str) -> None:
         """Stores the error of rows that keep waiting. It must match the request ids too, like `delete`."""
 
+    def hold(self, row: Claimed, error: str, until_ms: int) -> None:
+        """Stores why the row keeps waiting, and makes it due at this time, unless it is set aside.
+
+        It must match the request id too, like `delete`.
+        """
+
     def count(self) -> tuple[int, int | None, int]:
         """Returns the number of waiting rows, their earliest `written_ms`, and the number of rows set aside."""
 

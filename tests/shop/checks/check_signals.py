@@ -20,6 +20,14 @@ payments: list[tuple[int, object]] = []
 
 
 @app.task
+def tally(numbers: list[int]) -> list[int]:
+    numbers = [*numbers, current_context().wait(signal="number")]
+    if len(numbers) < 3:
+        current_context().continue_as_new(tally.prepare(numbers))
+    return numbers
+
+
+@app.task
 def checkout(order: int) -> None:
     payments.append((order, current_context().wait(signal="paid")))
 
@@ -122,6 +130,16 @@ class ThroughTheOutbox(Signals, TransactionTestCase):
         outbox.relay().hand_over()
         self.cluster.run_until_idle()
         assert sent.result() == "withdrawn"
+
+    def test_a_loop_gets_its_signals_in_order(self):
+        with transaction.atomic():
+            sent = tally.sent(tally.using(sender=DirectSender()).send([]).job_id)
+            for value in range(3):
+                sent.signal("number", value)
+        for _ in range(3):
+            outbox.relay().hand_over()
+            self.cluster.run_until_idle()
+        assert (sent.result(), outbox.all_rows().exists()) == ([0, 1, 2], False)
 
     def test_a_signal_does_not_reach_a_later_job_of_its_name(self):
         checkout.signal("cart", "paid")

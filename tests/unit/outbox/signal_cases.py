@@ -1,6 +1,7 @@
 """The tests of signals and cancels in SQLAlchemy's outbox that hold on every database. Test modules subclass them."""
 
 import contextlib
+from functools import partial
 from unittest import mock
 
 import pytest
@@ -9,6 +10,7 @@ from sqlalchemy.orm import Session
 from raftsched.client import App, InvalidField, JobState, PermissionDenied, Role, SyncClient, current_context
 from raftsched.outbox import Backlog
 from raftsched.outbox.relay import ROUND_ROWS
+from raftsched.outbox.table import now_ms
 from raftsched.testing import LocalCluster
 from tests.shop.roles import ClusterWithRoles
 from tests.unit.outbox.contract import Killed, later
@@ -28,6 +30,23 @@ def checkout(order: int) -> None:
 def inbox(count: int) -> None:
     answers.append((count, current_context().wait(signal="mail")))
     current_context().continue_as_new(inbox.prepare(count + 1))
+
+
+@app.task
+def cart(count: int) -> None:
+    name, value = current_context().wait_any("item", "close")
+    answers.append((count, value))
+    if value == "ask":
+        current_context().wait(signal="answer")
+    if name == "item":
+        current_context().continue_as_new(cart.prepare(count + 1))
+
+
+@app.task
+def parcel(number: int) -> None:
+    current_context().wait(signal="packed")
+    answers.append((number, current_context().wait(signal="verdict")))
+    current_context().wait(signal="shipped")
 
 
 def order(number, address, **settings):
@@ -52,6 +71,7 @@ class SignalCases(WithDatabase):
     def setUp(self):
         super().setUp()
         answers.clear()
+        self.clock_ms = 0
         self.cluster = self.enterContext(LocalCluster(app))
 
     def relay(self):
@@ -64,6 +84,16 @@ class SignalCases(WithDatabase):
         self.cluster.run_until_idle()
         assert self.relay().backlog() == Backlog(0, None, 0)
         return sorted(answers)
+
+    def poll(self, times=6):
+        """Lets the relay and the worker take turns, long before a claim expires."""
+        for _ in range(times):
+            self.clock_ms += 200
+            with mock.patch("raftsched.outbox.relay.now_ms", return_value=now_ms() + self.clock_ms):
+                self.relay().hand_over()
+            self.cluster.run_until_idle()
+        # A flow repeats the code outside its steps at each wake.
+        return [*dict.fromkeys(answers)]
 
     def states(self):
         return [job.state for job in self.cluster.jobs()]
@@ -107,13 +137,73 @@ class SignalCases(WithDatabase):
         self.write(checkout.prepare_cancel(job=first), checkout.prepare_signal("approved", job=second))
         assert (self.answers(), self.states()) == ([(2, "approved")], [JobState.CANCELLED, JobState.SUCCEEDED])
 
-    def test_the_newer_job_of_a_key_gets_the_signal(self):
+    def test_the_job_of_a_key_that_waits_for_a_signal_gets_it_and_the_newer_job_gets_the_next(self):
         self.write(order(1, KEYED))
         assert not self.answers()
-        self.write(order(2, KEYED), checkout.prepare_signal("approved", **KEYED))
-        assert not self.answers()
-        checkout.signal(self.cluster.jobs()[0].id, "declined")
-        assert self.answers() == [(1, "declined"), (2, "approved")]
+        self.write(order(2, KEYED), *[checkout.prepare_signal("approved", **KEYED)] * 2)
+        self.poll(1)
+        assert self.answers() == [(1, "approved"), (2, "approved")]
+
+    def test_a_signal_by_key_waits_until_the_older_job_shows_whether_it_needs_it(self):
+        send, signal = parcel.using(**KEYED).prepare, partial(parcel.prepare_signal, **KEYED)
+        self.write(send(1), signal("verdict", "first"))
+        self.poll(1)
+        self.write(send(2), signal("verdict", "second"), signal("shipped"), signal("packed"), signal("packed"))
+        assert self.poll() == [(1, "first"), (2, "second")]
+        assert (self.states()[0], self.relay().backlog()) == (JobState.SUCCEEDED, Backlog(0, None, 0))
+
+    def test_a_signal_that_waits_for_the_older_job_spares_a_later_job_of_the_key(self):
+        send, signal = parcel.using(**KEYED).prepare, partial(parcel.prepare_signal, **KEYED)
+        self.write(send(1))
+        self.poll(1)
+        self.write(send(2), signal("verdict", "second"), parcel.prepare_cancel(**KEYED), send(3), signal("packed"))
+        with self.assertLogs("raftsched", "ERROR"):
+            assert not self.poll()
+
+    def test_a_signal_that_waits_for_the_older_job_does_not_approve_later_arguments(self):
+        send, signal = parcel.using(**KEYED).prepare, partial(parcel.prepare_signal, **KEYED)
+        self.write(send(1), signal("verdict", "first"))
+        self.poll(1)
+        self.write(send(2), signal("verdict", "second"), send(3), signal("verdict", "third"))
+        self.write(signal("packed"), signal("packed"), signal("shipped"))
+        assert self.poll() == [(1, "first"), (3, "third")]
+        assert self.relay().backlog() == Backlog(0, None, 0)
+
+    def test_a_loop_gets_its_signals_in_order(self):
+        self.write(cart.using(**KEYED).prepare(0))
+        for value in "abac":
+            self.write(cart.prepare_signal("item", value, **KEYED))
+        self.write(cart.prepare_signal("close", "d", **KEYED))
+        assert self.poll() == [*enumerate("abacd")]
+        assert self.relay().backlog() == Backlog(0, None, 0)
+
+    def test_a_loop_may_keep_a_name_for_long_and_gets_the_signal_that_it_needs_first(self):
+        items = (cart.prepare_signal("item", value, **KEYED) for value in ("a", "ask", "b"))
+        self.write(cart.using(**KEYED).prepare(0), *items)
+        self.poll()
+        self.clock_ms += 3_600_000
+        assert self.poll() == [(0, "a"), (1, "ask")]
+        self.write(cart.prepare_signal("answer", **KEYED))
+        self.clock_ms += 10_000
+        self.poll(1)
+        self.clock_ms += 10_000
+        assert self.poll(1) == [(0, "a"), (1, "ask"), (2, "b")]
+
+    def test_a_conflict_with_a_flow_that_does_not_loop_is_set_aside_after_a_minute(self):
+        signal = partial(parcel.prepare_signal, **KEYED)
+        self.write(parcel.using(**KEYED).prepare(1), signal("verdict", "y"), signal("verdict", "n"), signal("packed"))
+        assert self.poll() == [(1, "y")]
+        with self.assertLogs("raftsched", "ERROR"), later(seconds=61):
+            self.relay().hand_over()
+        assert [row.error.partition(":")[0] for row in self.relay().set_aside()] == ["SignalConflict"]
+
+    def test_a_cancel_does_not_wait_behind_a_conflict(self):
+        for address in (NAMED, KEYED):
+            signals = (checkout.prepare_signal("approved", value, **address) for value in range(3))
+            self.write(order(1, address), *signals, checkout.prepare_cancel(**address))
+        with self.assertLogs("raftsched", "ERROR"):
+            self.relay().hand_over()
+        assert (self.states(), self.relay().backlog()) == ([JobState.CANCELLED] * 2, Backlog(0, None, 4))
 
     def test_no_row_overtakes_one_that_another_relay_has_claimed(self):
         for number, address in enumerate((NAMED, KEYED)):

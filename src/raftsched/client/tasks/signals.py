@@ -20,11 +20,11 @@ if TYPE_CHECKING:
 Lookup = job_pb2.GetJobRequest | job_pb2.CancelJobsByKeyRequest
 
 
-async def find_job(handler: str, lookup: Lookup, client: "Client") -> int:
-    """Returns the id of the handler's job; of a key's two jobs, the newer one. Raises JobNotFound."""
+async def find_jobs(handler: str, lookup: Lookup, client: "Client") -> list[int]:
+    """Returns the id of the handler's job, or those of a key's unfinished jobs, oldest first. Raises JobNotFound."""
     if isinstance(lookup, job_pb2.CancelJobsByKeyRequest):
         if job_ids := await CancelByKey(lookup).rehearse(client):
-            return max(job_ids)
+            return sorted(job_ids)
         raise JobNotFound(f"The task {handler} has no unfinished job with the key {lookup.key!r}.")
     request = job_pb2.GetJobRequest(read=job_pb2.ReadOptions(linearizable=True))
     request.MergeFrom(lookup)
@@ -33,10 +33,10 @@ async def find_job(handler: str, lookup: Lookup, client: "Client") -> int:
     except JobNotFound as error:
         if not (removed.has_succeeded(error) and removed.is_of_handler(error, handler)):
             raise
-        return int(error.metadata["job_id"])
+        return [int(error.metadata["job_id"])]
     if job.handler != handler:
         raise JobNotFound(f"The task {handler} has no job {job.id}.", metadata={"job_id": str(job.id)})
-    return job.id
+    return [job.id]
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +49,7 @@ class Signal:
 
     async def deliver(self, client: "Client") -> bool:
         """Returns and raises like `Client.signal`."""
-        request = child_pb2.SignalJobRequest(id=await find_job(self.handler, self.lookup, client))
+        request = child_pb2.SignalJobRequest(id=(await find_jobs(self.handler, self.lookup, client))[-1])
         request.MergeFrom(self.request)
         return await ClientRpc(client).signal(request)
 

@@ -235,7 +235,7 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
         """Returns a signal for SQLAlchemy's `Outbox.add`, and sends nothing. Raises InvalidField.
 
         Give either `job`, the id or name of one of this task's jobs, or a job `key`. If the key has two unfinished jobs
-        when the signal arrives, the newer one gets it.
+        when the signal arrives, the older one gets it if it still comes to wait for it, and otherwise the newer one.
         """
         return Signal(self.name, self._lookup(job, key), signal_request(name, value))
 
