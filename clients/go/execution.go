@@ -58,6 +58,8 @@ type Execution struct {
 	running runningContext
 	// hasEntries means that earlier runs have written to the journal.
 	hasEntries bool
+	// round counts the flow's earlier rounds.
+	round uint64
 	// isDetailed is LeaseBatch.has_detailed_journals.
 	isDetailed bool
 	// retry is the job's policy within the task's limits, or nil if the node has not sent it.

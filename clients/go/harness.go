@@ -235,7 +235,7 @@ func (h *Harness) nextAttempt(job *pb.Job, logger *slog.Logger) (*Execution, err
 			Node: step, ExecutionId: uint64(len(h.results)), State: pb.UpstreamState_UPSTREAM_STATE_SUCCEEDED,
 		})
 	}
-	e.hasEntries = len(journal.entries) > 0
+	e.hasEntries, e.round = len(journal.entries) > 0, uint64(journal.number)
 	h.latest, h.journal = e, journal
 	return e, nil
 }

@@ -141,6 +141,7 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 			client:       s.client,
 			draining:     s.drainBegun,
 			hasEntries:   message.JournalEntries[id] > 0,
+			round:        message.Rounds[id],
 			isDetailed:   message.HasDetailedJournals,
 			retry:        kind.Retry,
 		}}

@@ -39,6 +39,7 @@ func TestAHarnessRunsOneRoundAfterAnother(t *testing.T) {
 		if cursor == "a" {
 			equal(t, e.OnCancel(ctx, "refund", refund.Spec(cursor)), nil)
 		}
+		keys[e.IdempotencyKey()] = true
 		cursor = must(RunStep(ctx, e, "fetch", func() (string, error) { keys[e.IdempotencyKey()] = true; return cursor + "+", nil }))
 		if err := e.Sleep(ctx, 1e9); err != nil || len(cursor) == 4 {
 			return cursor, err
@@ -50,7 +51,7 @@ func TestAHarnessRunsOneRoundAfterAnother(t *testing.T) {
 		equal(t, errors.Is(err, ErrSuspended), true)
 	}
 	equal(t, must(sample.Test(t.Context(), h, "a")), "a+++")
-	equal(t, []int{len(keys), len(h.Journal()), len(h.Cleanups())}, []int{3, 2, 1})
+	equal(t, []int{len(keys), len(h.Journal()), len(h.Cleanups())}, []int{6, 2, 1})
 }
 
 func TestTheTextOfARoundFollowsTheContentTypeOfItsJob(t *testing.T) {

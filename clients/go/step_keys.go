@@ -19,6 +19,7 @@ func (e *Execution) RunIdempotencyKey() string {
 }
 
 // IdempotencyKey returns the key of the step whose function calls it, and outside steps [Execution.RunIdempotencyKey].
+// After [Execution.ContinueAsNew], each round has its own key outside steps.
 // A step's key stays the same through its tries and replays, until a replay forgets the step's result.
 //
 // While a step is in progress, only the handler's goroutine and the goroutines of steps may call it. On another one,
@@ -48,9 +49,15 @@ func (e *Execution) idempotencyKey() (string, error) {
 		if key != "" {
 			return key, nil
 		}
+		if isKnown {
+			return e.RunIdempotencyKey(), nil
+		}
 		if hasOwnKeys && !isInside(handler.recovering) {
 			return "", f.end(errUnknownStep)
 		}
+	}
+	if e.round > 0 {
+		return fmt.Sprintf("%s-%016x", e.RunIdempotencyKey(), e.round), nil
 	}
 	return e.RunIdempotencyKey(), nil
 }

@@ -141,10 +141,24 @@ async def test_each_round_has_its_own_payload_journal_and_step_keys(world: World
         rounds = first, second, third
         assert [one.asked for one in rounds] == [["fetch", "store", *["run"] * runs] for runs in (1, 2, 1)]
         assert len({key for one in rounds for key in one.keys["fetch"] + one.keys["store"]}) == 6
-        assert len({key for one in rounds for key in one.keys["run"]}) == 1
+        run_key = first.keys["run"][0]
+        assert [one.keys["run"] for one in rounds[1:]] == [[f"{run_key}-{1:016x}"] * 2, [f"{run_key}-{2:016x}"]]
         assert (execution.attempt, third.job_id) == (1, first.job_id)
         await cancel(first)
         await refund.has_asked("undo")
+
+
+@rule("J22")
+async def test_a_dedup_block_runs_once_in_each_round(world: World, interpreter: list[str]) -> None:
+    once = {"do": "dedup", "id": "once"}
+    third = world.define(once, step("last"))
+    second = world.define(once, GO, continue_as(third.name))
+    async with world.worker(interpreter):
+        first = await world.start(once, continue_as(second.name))
+        await second.has_asked("once")
+        await second.wake("go")
+        await third.has_asked("last")
+        assert [one.asked for one in (first, second, third)] == [["once"], ["once"], ["once", "last"]]
 
 
 @rule("J22")

@@ -74,6 +74,7 @@ export class Execution {
    */
   readonly upstreams: readonly UpstreamExecution[];
   readonly #lastProgress: Batch["header"]["progress"];
+  readonly #rounds: Batch["header"]["rounds"];
   readonly #backend: Backend;
   readonly #attempt: AttemptState;
   /** Counts the functions of `dedup` that are in progress. Later runs do not repeat their sends. */
@@ -91,16 +92,21 @@ export class Execution {
     const upstreams = batch.upstreams.size && batch.upstreams.get(this.id);
     this.upstreams = upstreams ? [...upstreams.executions, ...upstreams.others] : [];
     this.#lastProgress = batch.header.progress;
+    this.#rounds = batch.header.rounds;
     this.#backend = backend;
     this.#attempt = attempt;
   }
 
   /**
    * The key to give to another service, so that it can ignore a repeated request. Inside a step's function, it is that
-   * step's own key, which is the same for all its tries, runs and replays. Elsewhere it is `runIdempotencyKey`.
+   * step's own key, which is the same for all its tries, runs and replays. Elsewhere it is `runIdempotencyKey`, until
+   * `continueAsNew` gives each further round its own.
    */
   get idempotencyKey(): string {
-    return this.#attempt.flow?.stepKey || this.runIdempotencyKey;
+    const stepKey = this.#attempt.flow?.stepKey;
+    const round = stepKey === undefined && this.#rounds[String(this.id)];
+    if (round) return `${this.runIdempotencyKey}-${round.toString(16).padStart(16, "0")}`;
+    return stepKey || this.runIdempotencyKey;
   }
 
   /** Aborts when the handler should stop. Its reason is an ExecutionStopped. */

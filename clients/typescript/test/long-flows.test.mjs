@@ -36,16 +36,17 @@ test("no step follows a cleanup that has failed or is not awaited", async () => 
 });
 
 test("a test runs one round after another", async () => {
-  const [follow, stepKeys, payloads] = [task("follow"), new Set(), [{ cursor: 0 }]];
+  const [follow, seenKeys, payloads] = [task("follow"), new Set(), [{ cursor: 0 }]];
   const worker = new Worker().handle(follow, async ({ cursor }, e) => {
-    await e.step("fetch", () => void stepKeys.add(e.idempotencyKey));
+    seenKeys.add(e.idempotencyKey);
+    await e.step("fetch", () => void seenKeys.add(e.idempotencyKey));
     return cursor === 2 ? "done" : e.continueAsNew(follow, { cursor: cursor + 1 });
   });
   const options = { journal: [], keys: new Map(), onContinue: (payload) => payloads.push(payload) };
   await assert.rejects(worker.test(follow, payloads.at(-1), options), Suspended);
   await assert.rejects(worker.test(follow, payloads.at(-1), options), Suspended);
   assert.equal(await worker.test(follow, payloads.at(-1), options), "done");
-  assert.deepEqual([stepKeys.size, options.journal.length], [3, 1]);
+  assert.deepEqual([seenKeys.size, options.journal.length], [6, 1]);
 });
 
 test("the text of a round follows the content type of its job", async () => {

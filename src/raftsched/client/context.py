@@ -156,12 +156,18 @@ class Context:
     def idempotency_key(self) -> str:
         """A key for the calling code's side effect: the step's own key inside a step, and else `run_idempotency_key`.
 
+        After `continue_as_new`, each round has its own key outside steps.
+
         A step's key is the same for all its tries, runs and replays, until a replay forgets the step's result. Beside
         concurrent steps, reading it in a thread without the handler's context variables fails the run permanently.
         """
         if self.family is not None and current_execution.get() is not self and self._block.batch.has_detailed_journals:
-            return self.family.run.key_for_bare_thread() or self.run_idempotency_key
-        return step_key.get() or self.run_idempotency_key
+            key = self.family.run.key_for_bare_thread()
+        else:
+            key = step_key.get()
+        if key is None and (number := self._block.batch.rounds.get(self.execution_id)):
+            return f"{self.run_idempotency_key}-{number:016x}"
+        return key or self.run_idempotency_key
 
     @property
     def run_idempotency_key(self) -> str:

@@ -98,6 +98,10 @@ def lease_message(
     batch.MergeFromString(ENCODED_FEATURES[level])
     if leased.journal_entries:
         batch.journal_entries.update(leased.journal_entries)
+    if leased.rounds:
+        batch.rounds.update(leased.rounds)
+    if leased.with_cleanups:
+        batch.with_cleanups.extend(leased.with_cleanups)
     for execution, row in leased.progress.items():
         batch.progress[execution].CopyFrom(
             worker_pb2.ProgressReport(value=row.value, total=row.total, message=row.message)

@@ -238,6 +238,9 @@ class Leased:
     progress: Mapping[int, ProgressRow] = field(default_factory=dict)
     # The length of each journal that has entries, by execution id. None if the cluster keeps no journals.
     journal_entries: Mapping[int, int] | None = field(default=None, compare=False)
+    # LeaseBatch.rounds and LeaseBatch.with_cleanups.
+    rounds: Mapping[int, int] | None = field(default=None, compare=False)
+    with_cleanups: Sequence[int] | None = field(default=None, compare=False)
 
     @property
     def jobs(self) -> tuple[int, ...]:

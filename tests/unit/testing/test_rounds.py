@@ -176,3 +176,31 @@ def test_a_full_journal_names_the_cure(app: Worker, cluster: LocalCluster, monke
     assert (execution_of(cluster, in_rounds.job_id).state, len(pages)) == ("SUCCEEDED", 6 + 3)
     assert "2,500 bytes of results" in (error := execution_of(cluster, at_once.job_id).error)
     assert "continue_as_new" in error
+
+
+def test_each_round_has_its_own_key_outside_steps(app: Worker, cluster: LocalCluster) -> None:
+    blocks: list[int] = []
+    keys: dict[int, set[tuple[str, str]]] = {}
+    mail = app.task(name="mail")(lambda: None)
+
+    @app.task(name="loop")
+    def loop(n: int) -> None:
+        ctx = current_context()
+        keys.setdefault(n, set()).add((ctx.run_idempotency_key, ctx.idempotency_key))
+        with ctx.dedup() as once:
+            if not once.done:
+                blocks.append(n)
+        mail.using(request_id=ctx.idempotency_key).send()
+        ctx.sleep(DAY)
+        ctx.continue_as_new(loop.prepare(n + 1))
+
+    cluster.add_worker(app)
+    loop.send(0)
+    cluster.advance(3.5 * DAY)
+    assert cluster.check_flows(app).problems == []
+    assert (blocks, len(cluster.jobs(mail))) == ([0, 1, 2, 3], 4)
+    ((run_key, _),) = keys[0]
+    assert [*keys.values()] == [{(run_key, f"{run_key}-{n:016x}" if n else run_key)} for n in range(4)]
+    cluster.advance(10 * DAY)
+    kept = [cluster.client.get_key(f"{run_key}-{n:016x}") is not None for n in (1, 13)]
+    assert kept == [False, True]

@@ -38,6 +38,7 @@ export class Batch {
     | "upstreams"
     | "progress"
     | "journalEntries"
+    | "rounds"
     | "allowsLargeSteps"
     | "hasDetailedJournals"
   >;

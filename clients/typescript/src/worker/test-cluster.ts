@@ -32,7 +32,7 @@ interface Stored {
 }
 
 /** By an execution's journal, the number of its earlier rounds. */
-const rounds = new WeakMap<JournalEntry[], number>();
+export const rounds = new WeakMap<JournalEntry[], number>();
 
 export function testCluster({ runKey, keys, journal, cleanups, onContinue }: Stored, atMostOnce: boolean): Cluster {
   const round = rounds.get(journal) ?? 0;

@@ -17,7 +17,7 @@ import { Batch } from "../session/batch.js";
 import type { Task } from "../task.js";
 import { decodeResult, type Encoded, encode, json } from "../values.js";
 import type { Handlers } from "./handlers.js";
-import { testCluster } from "./test-cluster.js";
+import { rounds, testCluster } from "./test-cluster.js";
 
 const DEFAULT_GRACE_MS = 3_600_000;
 
@@ -131,6 +131,7 @@ function runOf(
         retry: { ...withDefault(retry), maxAttempts },
       },
     ],
+    rounds: { 1: BigInt(rounds.get(options.journal ?? []) ?? 0) },
     upstreams: [{ executionId: 1n, executions: upstreams }],
     progress: options.lastProgress === undefined ? {} : { 1: { value: encode(options.lastProgress, json()).data } },
   });

@@ -15,8 +15,8 @@ from raftsched.client.flows.branches import Caller, current_caller, current_task
 from raftsched.client.outcomes import PermanentError
 
 in_step: ContextVar[bool] = ContextVar("raftsched_in_step", default=False)
-# The idempotency key of the step that is running; empty outside of one, and for a step that has the run's key (J16).
-step_key: ContextVar[str] = ContextVar("raftsched_step_key", default="")
+# The idempotency key of the step that is running; None outside of one, and empty if it has the run's key (J16).
+step_key: ContextVar[str | None] = ContextVar("raftsched_step_key", default=None)
 # The step whose function, or the spawn whose iterable, is running.
 in_operation: "ContextVar[Operation | None]" = ContextVar("raftsched_in_operation", default=None)
 

@@ -180,8 +180,8 @@ class Run:
             # The call would make the cluster take the run's failures for handled.
             raise PermanentError("the handler has ended, so the tasks that it has left running can make no more calls")
 
-    def key_for_bare_thread(self) -> str:
-        """Returns the step key for a thread that lacks the handler's context variables; empty for the run's (J16).
+    def key_for_bare_thread(self) -> str | None:
+        """Returns the value of `step_key` for a thread that lacks the handler's context variables (J16).
 
         Such a thread works for the step that runs alone. If it may work for any of several, this ends the run.
         """

@@ -107,6 +107,8 @@ class LeaseBlock:
             upstreams=[found for found in batch.upstreams if found.execution_id == self.ids[index]],
             progress={self.ids[index]: report} if (report := batch.progress.get(self.ids[index])) else {},
             journal_entries={self.ids[index]: count} if (count := batch.journal_entries.get(self.ids[index])) else {},
+            rounds={self.ids[index]: number} if (number := batch.rounds.get(self.ids[index])) else {},
+            with_cleanups=[self.ids[index]] if self.ids[index] in batch.with_cleanups else [],
         )
 
     def upstreams(self, index: int) -> Sequence[worker_pb2.UpstreamExecution]:

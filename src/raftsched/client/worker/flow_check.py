@@ -247,6 +247,7 @@ class _Check:
             payloads=[flow.payload if flow.HasField("payload") else job.payload],
             upstreams=[await self._upstreams(execution, job)],
             journal_entries={execution.id: execution.journal.entries},
+            rounds={execution.id: execution.journal.round},
         )
         if execution.HasField("progress"):
             reported, progress = execution.progress, batch.progress[execution.id]

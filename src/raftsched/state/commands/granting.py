@@ -19,7 +19,7 @@ from raftsched.state.rules.metrics import event_counters
 from raftsched.state.scheduler.shares.accounts import Granted
 from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.arrays import Ints
-from raftsched.store.executions import journals
+from raftsched.store.executions import families, journals
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.store.jobs import job_table, movable_payloads
@@ -147,7 +147,7 @@ def results_of(
     payloads = _payloads(context, taken) if True in (taken.payload_bytes != 0).tobytes() else ()
     traced = traces.of_executions(context, taken)
     outcomes = dict(upstreams.of_executions(context, taken)) if upstreams.any_depends(context, taken) else {}
-    lengths = _journal_lengths(context, ids)
+    lengths, rounds, with_cleanups = _flows(context, ids)
     return [
         Leased(
             session=session,
@@ -164,16 +164,31 @@ def results_of(
             traces=traces.messages(ids[part], traced) if traced else [],
             progress={one: progress[one] for one in ids[part] if one in progress} if progress else {},
             journal_entries=lengths and {one: lengths[one] for one in ids[part] if one in lengths},
+            rounds={one: rounds[one] for one in ids[part] if one in rounds} if rounds else None,
+            with_cleanups=[one for one in ids[part] if one in with_cleanups] if with_cleanups else None,
         )
         for session, token, part in blocks
     ]
 
 
-def _journal_lengths(context: ApplyContext, ids: Sequence[int]) -> dict[int, int] | None:
-    if not journals.covers(context.writer, context.token):
-        return None
-    found = journals.among(context.writer, ids) if context.writer.has_rows(context.tables.families) else ()
-    return {one.execution: one.length for one in found if one.length}
+def _flows(context: ApplyContext, ids: Sequence[int]) -> tuple[dict[int, int] | None, dict[int, int], set[int]]:
+    """Returns the lengths of the journals and the rounds, by execution id, and the executions that have cleanups."""
+    writer = context.writer
+    if not journals.covers(writer, context.token):
+        return None, {}, set()
+    if not (writer.has_rows(context.tables.families) and (found := journals.among(writer, ids))):
+        return {}, {}, set()
+    return (
+        {one.execution: one.length for one in found if one.length},
+        {one.execution: one.round for one in found if one.round},
+        {one.execution for one in found if _has_cleanups(context, one.execution)},
+    )
+
+
+def _has_cleanups(context: ApplyContext, execution: int) -> bool:
+    family = families.of_execution(context.writer, execution)
+    named = family and context.writer.get(context.tables.families, families.own_key(family.id, families.CLEANUPS))
+    return bool(named and families.Upload.unpack(named).size)
 
 
 def _payloads(context: ApplyContext, taken: ExecutionBatch) -> list[bytes]:

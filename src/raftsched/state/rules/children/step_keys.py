@@ -42,7 +42,7 @@ RUN_KEY, FIRST_KEY = StepKey(False), StepKey(True)
 
 
 def is_own(key: str, run_key: str) -> bool:
-    """Whether the key begins with that of one of the run's steps."""
+    """Whether the key begins with that of one of the run's steps, or of a later round (J22)."""
     return key.startswith(run_key) and _OWN_SUFFIX.match(key, len(run_key)) is not None
 
 

@@ -197,7 +197,7 @@ def _identity(name: str) -> bytes:
 
 
 def is_own_key(context: ApplyContext, command: ClaimKey, occurrence: bytes) -> bool:
-    """Whether an ordinary dedup key is the idempotency key of one of the claiming run's steps."""
+    """Whether an ordinary dedup key is the idempotency key of one of the claiming run's steps or later rounds."""
     run_key = "{}@{}".format(*keys.unpack_pair(occurrence))
     return context.level >= levels.ROUNDS and step_keys.is_own(command.key, run_key)
 
