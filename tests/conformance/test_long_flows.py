@@ -27,7 +27,7 @@ from tests.waiting import DEADLINE_S, eventually
 pytestmark = [pytest.mark.cluster, pytest.mark.suite("sdks")]
 
 GO = wait("go")
-CHARGE = step("charge") | {"finishes": True}
+CHARGE = step("charge")
 
 
 def ignoring_errors(action: Action) -> Action:

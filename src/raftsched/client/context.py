@@ -19,7 +19,7 @@ from raftsched.client.attempt.notes import Notes
 from raftsched.client.attempt.retrying_steps import RetryingSteps
 from raftsched.client.calls.key_calls import KeyCalls
 from raftsched.client.calls.workflow_calls import WorkflowCalls
-from raftsched.client.errors import InvalidField, RaftschedError, ResultRemoved
+from raftsched.client.errors import InvalidField, JobStateForbids, LeaseOver, RaftschedError, ResultRemoved
 from raftsched.client.flows.operations import step_key
 from raftsched.client.flows.run import Run, checking
 from raftsched.client.messages.fields import enum_value
@@ -62,6 +62,10 @@ class StopReason(StrEnum):
     SHUTDOWN = "SHUTDOWN"
 
 
+# The reasons after which a flow's cleanups start.
+CANCELS = (StopReason.CANCELLED, StopReason.REPLACED)
+
+
 class ExecutionStopped(Exception):
     """The worker has stopped this execution; its result would not be accepted."""
 
@@ -87,6 +91,7 @@ class Context:
     _event: threading.Event | None = None
     # Internal to the worker: cancels the coroutine that the handler's thread waits for; see worker/awaiting.py.
     on_stop: Callable[[], object] | None = None
+    _is_interrupted = False
     # Internal to the worker: the run's steps, spawns and waits, created on first use.
     family: "Family | None" = None
     # A job that the handler has sent before it had a family; see `note_send`.
@@ -508,6 +513,7 @@ class Context:
                 namespace=self.namespace,
                 idempotency_key=self.run_idempotency_key,
                 stopped=partial(_stop_of, weakref.ref(self)),
+                awaits_cleanup=partial(_awaits_cleanup, weakref.ref(self)),
             ),
         )
         return family
@@ -534,6 +540,8 @@ class Context:
         """Internal to the worker: takes the handler's exception, or None after a return, and returns what to report."""
         if isinstance(error, GeneratorExit):
             return error
+        if self.family is not None:
+            await self.family.steps.finish_before_cleanup(calls or self._calls)
         if self.family is not None and self.stop_reason in (None, StopReason.CANCELLED):
             return await self.family.run.conclude(calls or self._calls, error, is_draining=bool(self._block.draining))
         return self.suspension or error
@@ -715,7 +723,7 @@ class Context:
         """An event that is set when the worker stops this execution.
 
         A handler in a thread must check it, or call `raise_if_cancelled`. A coroutine gets CancelledError anyway, and a
-        handler in a process is killed.
+        handler in a process is killed. If a cancelled flow has a cleanup, that waits for its steps in progress.
         """
         if self._event is None:
             with _event_lock:
@@ -737,6 +745,21 @@ class Context:
             event = self._event
         if event is not None:
             event.set()
+        if not self.finishes_steps:
+            self.interrupt()
+
+    @property
+    def finishes_steps(self) -> bool:
+        """Internal to the worker: whether the handler is stopped, but its steps in progress must not be cut off."""
+        return self.stop_reason in CANCELS and not self._is_interrupted and self._has_cleanup
+
+    @property
+    def _has_cleanup(self) -> bool:
+        return bool(self.notes and self.notes.has_cleanup) or self.execution_id in self._block.batch.with_cleanups
+
+    def interrupt(self) -> None:
+        """Internal to the worker: ends `finishes_steps`, and calls `on_stop`."""
+        self._is_interrupted = True
         if (on_stop := self.on_stop) is not None:
             on_stop()
 
@@ -745,6 +768,13 @@ def _stop_of(reference: "weakref.ref[Context]") -> ExecutionStopped | None:
     """The reference is weak, so that a run's journal is freed without the garbage collector."""
     context = reference()
     return None if context is None or context.stop_reason is None else ExecutionStopped(context.stop_reason)
+
+
+def _awaits_cleanup(reference: "weakref.ref[Context]") -> bool:
+    """Also true before the worker's order to stop has arrived, if the cluster has refused a call because of it."""
+    if (context := reference()) is None or context.stop_reason is not None:
+        return context is not None and context.finishes_steps
+    return isinstance(context._family().run.ending, LeaseOver | JobStateForbids) and context._has_cleanup
 
 
 # Set while a handler runs. Its asyncio tasks and `asyncio.to_thread` inherit the value.

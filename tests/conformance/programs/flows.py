@@ -10,7 +10,6 @@ without empty ones. It serves the queue in QUEUE.
 | ask | asks for its "id" | the answer |
 | step | runs "body" and asks for its "id", in the step "name" | the answer |
 | step, with "tries" | the same, with a retry policy of that many attempts and a first backoff of "ms" | the answer |
-| step, with "finishes" | the same, but ignores a cancel in Python too | the answer |
 | sleep | sleeps for "ms", with any "name"; with "until", until the time that is "ms" from now | |
 | dedup | asks for its "id", under the default deduplication key | |
 | send | creates a job of the handler "name" in the default queue, with any request "id" | |
@@ -129,8 +128,6 @@ class Run:
             case "step" if "tries" in action:
                 policy = RetryPolicy(max_attempts=action["tries"], initial_backoff=action["ms"] / 1000)
                 self._note(await context.with_retry(policy).astep(name, self._work, body, action["id"]))
-            case "step" if "finishes" in action:
-                self._note(await context.astep(name, self._finish, action["id"]))
             case "cleanup":
                 delay = {"delay": action["ms"] / 1000} if action["ms"] else {}
                 jobs = [JobSpec(HANDLER, payload=flow, queue=context.queue, **delay) for flow in action["names"]]
@@ -174,13 +171,6 @@ class Run:
     async def _work(self, body: list[dict], question: str) -> str | None:
         await Run(self._context, self._ask).run(body)
         return await self.answer(question)
-
-    async def _finish(self, question: str) -> str | None:
-        answer = asyncio.create_task(self.answer(question))
-        try:
-            return await asyncio.shield(answer)
-        except asyncio.CancelledError:
-            return await answer
 
     async def _sleep(self, action: dict) -> None:
         options = {"name": action["name"]} if action["name"] else {}

@@ -51,9 +51,18 @@ class Family:
         namespace: str,
         idempotency_key: str,
         stopped: Callable[[], Exception | None],
+        awaits_cleanup: Callable[[], bool],
     ) -> None:
         self.run = run
-        self.steps = Steps(run, block, index, namespace=namespace, idempotency_key=idempotency_key, stopped=stopped)
+        self.steps = Steps(
+            run,
+            block,
+            index,
+            namespace=namespace,
+            idempotency_key=idempotency_key,
+            stopped=stopped,
+            awaits_cleanup=awaits_cleanup,
+        )
         self._sleeps = sleeps.Sleeps(run, has_detailed_journals=block.batch.has_detailed_journals)
         self._namespace = namespace
         self._uploads = itertools.count(1)
@@ -186,6 +195,8 @@ class Family:
             request.name, request.repeat = name, self._cleanups[name]
             self._cleanups[name] += 1
             if await run.look_up(calls, call := Identity(CLEANUP, name, request.repeat)) is None:
+                if cleanup is not None:
+                    run.notes.name_cleanup()
                 with run.ending_at_errors():
                     await run.ask(calls, request)
                 run.recorded(call)

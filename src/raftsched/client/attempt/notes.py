@@ -41,6 +41,8 @@ class Notes:
     wait = ""
     # Whether the cluster has reset the execution's attempts during this run.
     has_reset_attempts = False
+    # Whether this run has named a cleanup.
+    has_cleanup = False
 
     def write(self, text: str) -> None:
         (self.output or vars(self).setdefault("output", AttemptOutput())).write(text)
@@ -53,6 +55,9 @@ class Notes:
 
     def reset_attempts(self) -> None:
         self.has_reset_attempts = True
+
+    def name_cleanup(self) -> None:
+        self.has_cleanup = True
 
     def take_interim(self, now_s: float) -> worker_pb2.Note | None:
         """Returns a note with a running handler's progress.

@@ -14,6 +14,9 @@ from raftsched.client.attempt.dedup import BlockingCalls, Calls
 from raftsched.client.flows.branches import Caller, current_caller, current_task
 from raftsched.client.outcomes import PermanentError
 
+# The time between two looks of `Operations.while_busy`.
+BUSY_CHECK_S = 0.05
+
 in_step: ContextVar[bool] = ContextVar("raftsched_in_step", default=False)
 # The idempotency key of the step that is running; None outside of one, and empty if it has the run's key (J16).
 step_key: ContextVar[str | None] = ContextVar("raftsched_step_key", default=None)
@@ -142,6 +145,13 @@ class Operations:
     def find(self, is_wanted: Callable[[Operation], bool]) -> Operation | None:
         with self.lock:
             return next(filter(is_wanted, self.running), None)
+
+    def while_busy(self) -> Iterator[bool]:
+        """Yields while a try or a cleanup's call is in progress, and once more, since `on_cancel` may follow a step."""
+        ended = self.ended
+        while self.find(lambda one: one.can_end and (one.has_begun or one.kind == "cleanup")) or ended != self.ended:
+            ended = self.ended
+            yield True
 
     async def wait_for(self, calls: Calls, is_awaited: Callable[[Operation], bool]) -> None:
         """Waits until no such operation is in progress."""

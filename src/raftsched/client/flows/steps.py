@@ -67,6 +67,7 @@ class Steps:
         namespace: str,
         idempotency_key: str,
         stopped: Callable[[], Exception | None],
+        awaits_cleanup: Callable[[], bool],
     ) -> None:
         self.run = run
         self.block = block
@@ -75,6 +76,7 @@ class Steps:
         self.namespace = namespace
         self.idempotency_key = idempotency_key
         self.stopped = stopped
+        self._awaits_cleanup = awaits_cleanup
         self._codecs = StepCodecs(max_bytes=MAX_STEP_RESULT_BYTES)
         self.idle_watch = IdleWatch(run)
         self.unclaimed = UnclaimedSteps(run, idempotency_key)
@@ -95,7 +97,20 @@ class Steps:
         """The policy of the steps that have none of their own; None if the node does not send the job's."""
         return StepPolicy(self._settings.retry) if self._settings.HasField("retry") else None
 
+    async def finish_before_cleanup(self, calls: Calls) -> None:
+        """Waits for the tries in progress, if the run is cancelled and has a cleanup (J21)."""
+        if self.run.operations.running and in_operation.get() is None and self._awaits_cleanup():
+            await self.run.operations.wait_for(calls, lambda one: one.has_begun and one.can_end)
+
     async def call(self, calls: Calls, name: str, function: "partial[Any]", policy: StepPolicy | None = None) -> Any:
+        try:
+            return await self._call(calls, name, function, policy)
+        except Exception:
+            # At this error, a TaskGroup would cancel the other steps.
+            await self.finish_before_cleanup(calls)
+            raise
+
+    async def _call(self, calls: Calls, name: str, function: "partial[Any]", policy: StepPolicy | None) -> Any:
         check_name(name)
         run, codec, call = self.run, self._codecs.of(function.func), Identity(STEP, name, self.repeats.get(name, 0))
         first = run.journal.find(call)

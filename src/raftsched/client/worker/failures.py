@@ -9,7 +9,7 @@ from raftsched.client.context import Context, StopReason
 from raftsched.client.messages.failure_reports import RUN_TIMEOUT_CLASS, WAITING_CLASS, Report, report_of
 from raftsched.client.worker import sentry
 from raftsched.client.worker.leases import HeldLeaseBlock
-from raftsched.client.worker.logs import FailureLog
+from raftsched.client.worker.logs import FailureLog, is_lease_over
 from raftsched.client.worker.stacks import Raised, TracedFailure, user_frames
 
 _SHUTDOWN_CLASS = "raftsched.Shutdown"
@@ -56,10 +56,10 @@ class FailureReporter:
         """Reports a handler that raised.
 
         If the attempt was the execution's last, the failure is logged as an error and sent to Sentry immediately. It
-        was the last if the failure is permanent or no attempt is left. A snooze, or an exception after a requested
-        cancellation, never counts as a last attempt.
+        was the last if the failure is permanent or no attempt is left. A snooze, LeaseOver, or an exception after a
+        requested cancellation, never counts as a last attempt.
         """
-        counts = not report.snooze and context.stop_reason is not StopReason.CANCELLED
+        counts = not (report.snooze or is_lease_over(report)) and context.stop_reason is not StopReason.CANCELLED
         is_last = counts and (report.permanent or _has_no_attempt_left(context))
         if WAITING_CLASS not in report.classes:
             _notify_sentry(block, context, error, is_last=is_last)

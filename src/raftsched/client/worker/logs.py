@@ -134,7 +134,8 @@ class FailureLog:
 
     def add(self, context: Context, error: BaseException, report: Report, *, is_last: bool) -> None:
         """Logs a failed last attempt as ERROR, any other failure as WARNING, and a snooze as INFO."""
-        repeats = self._last_attempts if is_last else self._snoozes if report.snooze else self._failures
+        is_quiet = report.snooze or is_lease_over(report)
+        repeats = self._last_attempts if is_last else self._snoozes if is_quiet else self._failures
         kind = f"{context.handler} with {report.classes[0]}" if report.classes else context.handler
         if logger.isEnabledFor(logging.DEBUG) or repeats.admits(kind, report.error):
             _log_failure(dead_letter_logger.error if is_last else logger.warning, context, error, report)
@@ -142,6 +143,11 @@ class FailureLog:
     def close(self) -> None:
         for repeats in (self._last_attempts, self._failures, self._snoozes):
             repeats.end_period()
+
+
+def is_lease_over(report: Report) -> bool:
+    """Whether the cluster has refused a call because the run is over, which is no failure of the handler."""
+    return report.classes[:1] == ("raftsched.client.errors.LeaseOver",)
 
 
 def _summarize(log: Callable[..., None], events: str, kind: str, count: int, last: str) -> None:
@@ -154,6 +160,8 @@ def _log_failure(log: Callable[..., None], context: Context, error: BaseExceptio
         logger.info("handler is suspended until the next try of the step %r", report.error, extra=fields)
     elif report.snooze:
         logger.info("handler snoozed its execution: %s", report.error, extra=fields)
+    elif is_lease_over(report):
+        logger.info("handler has ended, because its execution was cancelled or its lease was lost", extra=fields)
     elif isinstance(error, PlainFailure) or not _is_printable(error):
         log("handler failed: %s", report.error, extra=fields)
     else:

@@ -10,6 +10,7 @@ import multiprocessing
 import multiprocessing.connection
 import os
 import threading
+import time
 import traceback
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass, field, replace
@@ -22,6 +23,7 @@ from raftsched.client.attempt.dedup import ClientCall
 from raftsched.client.attempt.draining import Draining
 from raftsched.client.attempt.notes import Notes
 from raftsched.client.context import Context
+from raftsched.client.flows.operations import BUSY_CHECK_S
 from raftsched.client.messages.failure_reports import Report, report_of
 from raftsched.client.messages.lease_block import LeaseBlock
 from raftsched.client.messages.results import MAX_RESULT_BYTES, encode_result
@@ -68,15 +70,19 @@ class AttemptsReset:
     """Says that the cluster has reset the execution's attempts."""
 
 
+class CleanupNamed:
+    """Says that the run has named a cleanup."""
+
+
 @dataclass(frozen=True, slots=True)
 class Noted:
-    """Printed text, a progress report, a suspension or a reset of the attempts, from the attempt `author`.
+    """Printed text, a progress report, or a change in the run, from the attempt `author`.
 
     Each is sent immediately and buffered by the worker, because this process may be killed at any time.
     """
 
     author: Author | None
-    content: str | worker_pb2.ProgressReport | Suspended | AttemptsReset
+    content: str | worker_pb2.ProgressReport | Suspended | AttemptsReset | CleanupNamed
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,6 +136,8 @@ class _Pipe:
         self._pid = os.getpid()
         # Whether an attempt is in progress. Only the main thread changes it, in `begin` and `end`.
         self._running = False
+        # The context of the attempt in progress, once it has one.
+        self.context: Context | None = None
         # The number of the last CallRequest.
         self._last_call_number = 0
         self._call_lock = threading.Lock()
@@ -145,7 +153,7 @@ class _Pipe:
 
     def end(self, outcome: Outcome) -> None:
         with self._call_lock, self._send_lock:
-            self._running = False
+            self._running, self.context = False, None
             self._connection.send(outcome)
 
     def send(self, message: Logged | Noted | CallRequest) -> bool:
@@ -204,11 +212,15 @@ class _PipedNotes(Notes):
         super().reset_attempts()
         self._pipe.send(Noted(self._author, AttemptsReset()))
 
+    def name_cleanup(self) -> None:
+        super().name_cleanup()
+        self._pipe.send(Noted(self._author, CleanupNamed()))
 
-def serve(connection: Connection, drain_pipe: Connection, measures_memory: bool) -> None:
+
+def serve(connection: Connection, stop_pipe: Connection, drain_pipe: Connection, measures_memory: bool) -> None:
     """Runs one execution after another until the worker closes `connection`.
 
-    `drain_pipe` becomes readable when the worker begins to drain.
+    `drain_pipe` becomes readable when the worker begins to drain. `stop_pipe` may bring one StopReason.
     """
     # A process group lets the worker kill the handler together with its subprocesses.
     system.start_own_group()
@@ -219,6 +231,7 @@ def serve(connection: Connection, drain_pipe: Connection, measures_memory: bool)
     threading.Thread(target=_watch_parent, args=(drain_pipe, draining), daemon=True).start()
     use_line_buffering()
     pipe = _Pipe(connection)
+    threading.Thread(target=_end_after_steps, args=(stop_pipe, pipe), daemon=True).start()
     forwarder = Forwarder(pipe.send)
     # Add the log handler before the application is imported. The application's `logging.basicConfig` then does nothing,
     # instead of opening the worker's log file a second time.
@@ -255,7 +268,7 @@ class _Attempt:
 def _outcome(run: Run, pipe: _Pipe, draining: Draining) -> Outcome:
     block = LeaseBlock(worker_pb2.LeaseBatch.FromString(run.batch), received_ms=run.received_ms)
     block.calls, block.draining = pipe, draining
-    context = Context(block, 0, run.started_ms)
+    context = pipe.context = Context(block, 0, run.started_ms)
     context.notes = _PipedNotes(pipe, author_of(context))
     copy_prints()
     with keeping_output(True):
@@ -297,6 +310,19 @@ def _end_fork(error: BaseException | None) -> NoReturn:
         os._exit(code or 0)
     traceback.print_exception(error)
     os._exit(1)
+
+
+def _end_after_steps(stop_pipe: Connection, pipe: _Pipe) -> None:
+    """Shows a stop to the handler, and kills this process group once no step is in progress."""
+    try:
+        reason = stop_pipe.recv()
+    except EOFError:
+        return
+    if (context := pipe.context) is not None:
+        context.mark_stopped(reason)
+        for _ in context.family.run.operations.while_busy() if context.family else ():
+            time.sleep(BUSY_CHECK_S)
+    system.kill_group(0)
 
 
 def _watch_parent(drain_pipe: Connection, draining: Draining) -> None:

@@ -18,7 +18,7 @@ from multiprocessing.process import BaseProcess
 from typing import Any
 
 from raftsched.client import tracing
-from raftsched.client.context import Context
+from raftsched.client.context import Context, StopReason
 from raftsched.client.messages.failure_reports import PlainFailure, Report, ReportedFailure
 from raftsched.client.outcomes import Suspended
 from raftsched.client.transport.fork_support import turn_off_in_new_processes
@@ -30,6 +30,7 @@ from raftsched.client.worker.process_child import (
     AttemptsReset,
     CallRequest,
     CallResponse,
+    CleanupNamed,
     Noted,
     Outcome,
     Prepare,
@@ -78,7 +79,7 @@ class HandlerProcessEnded(PlainFailure):
 class HandlerProcesses:
     """A pool of up to `limit` handler processes, started on demand and reused.
 
-    One thread of `threads` waits on each busy process. Only the event loop changes `_idle` and `_busy`; `kill` may also
+    One thread of `threads` waits on each busy process. Only the event loop changes `_idle` and `_busy`; `stop` may also
     be called from the `LoopWatch` thread.
 
     Invariant: a process is idle, busy or exiting, and at most `limit` are busy. The caller must check `has_capacity`
@@ -140,6 +141,8 @@ class HandlerProcesses:
             raise
         finally:
             del self._busy[context]
+            if context.stop_reason is not None:
+                child.kill()
             self.occupied_s += time.monotonic() - began_s
         if outcome is None:
             self._idle.insert(0 if child.is_starting else len(self._idle), child)
@@ -165,10 +168,13 @@ class HandlerProcesses:
                 return child
         return None
 
-    def kill(self, context: Context) -> None:
-        """Kills the process that runs this execution, if there is one."""
-        child = self._busy.get(context)
-        if child is not None:
+    def stop(self, context: Context) -> None:
+        """Kills the process of a stopped execution, if there is one, or has it end after its steps in progress."""
+        if (child := self._busy.get(context)) is None:
+            return
+        if context.stop_reason is not None and context.finishes_steps:
+            child.end_after_steps(context.stop_reason)
+        else:
             child.kill()
 
     def close(self) -> None:
@@ -195,6 +201,8 @@ class _Child:
         # The process and the worker's end of its pipe; None until the first `call`, which sets both under `_lock`.
         self._process: BaseProcess | None = None
         self._connection: system.PipeEnd | None = None
+        # The writing end of the pipe for `end_after_steps`; None before the start, and once it is used.
+        self._stop_pipe: system.PipeEnd | None = None
         # The names of the handlers that this process has run. A handler's first call also sends the worker's logger
         # settings, because importing its module may reconfigure logging.
         self._handlers_run: set[str] = set()
@@ -294,6 +302,15 @@ class _Child:
             if self._process is not None and self._process.is_alive():
                 _kill_group(self._process)
 
+    def end_after_steps(self, reason: StopReason) -> None:
+        """Tells the process that its handler is stopped. Safe to repeat."""
+        with self._lock:
+            self._killed, stop_pipe, self._stop_pipe = True, self._stop_pipe, None
+        if stop_pipe is not None:
+            # The process may have exited.
+            with stop_pipe, contextlib.suppress(BrokenPipeError):
+                stop_pipe.send(reason)
+
     def shut_down(self) -> None:
         """Asks an idle process to exit, waits for that, and kills whatever remains of it and its subprocesses."""
         if self._process is not None and self._connection is not None:
@@ -306,9 +323,13 @@ class _Child:
         with self._lock:
             if self._connection is None:
                 parent_end, child_end = _spawn.Pipe()
+                stop_end, self._stop_pipe = _spawn.Pipe(duplex=False)
                 # The process is a daemon, so that a worker that exits without closing the pool does not wait for it.
                 process = _spawn.Process(
-                    target=serve, args=(child_end, *self._serve_arguments), name="raftsched-handler", daemon=True
+                    target=serve,
+                    args=(child_end, stop_end, *self._serve_arguments),
+                    name="raftsched-handler",
+                    daemon=True,
                 )
                 # multiprocessing flushes standard output and error too, but fails to start the process if one of them
                 # is a broken pipe. `flush_output` replaces such a pipe.
@@ -321,6 +342,7 @@ class _Child:
                     process.start()
                 # Close the child's end here, so that the child's exit causes EOF on the pipe.
                 child_end.close()
+                stop_end.close()
                 self._process, self._connection = process, parent_end
                 if self._killed:
                     _kill_group(process)
@@ -366,6 +388,8 @@ def _handle_message(message: Logged | Noted, context: Context) -> None:
         context.open_notes().set_wait(str(message.content))
     elif isinstance(message.content, AttemptsReset):
         context.open_notes().reset_attempts()
+    elif isinstance(message.content, CleanupNamed):
+        context.open_notes().name_cleanup()
     else:
         context.open_notes().set_progress(message.content)
 

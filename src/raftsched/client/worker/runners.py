@@ -23,12 +23,13 @@ from raftsched.client import tracing
 from raftsched.client.attempt import current
 from raftsched.client.attempt.attempt_output import AttemptOutput
 from raftsched.client.attempt.draining import Draining
-from raftsched.client.context import Context, StopReason, log_fields
+from raftsched.client.context import CANCELS, Context, StopReason, log_fields
 from raftsched.client.messages.failure_reports import PlainFailure, Report, as_raised, report_of
 from raftsched.client.messages.results import MAX_RESULT_BYTES, encode_result
 from raftsched.client.worker import sentry
 from raftsched.client.worker.failures import FailureReporter, shutdown_report, timeout_report, while_draining
 from raftsched.client.worker.handlers import Handler, Mode
+from raftsched.client.worker.interrupts import Interrupts
 from raftsched.client.worker.leases import HeldLeaseBlock, Released
 from raftsched.client.worker.live_output import EndedOutputs
 from raftsched.client.worker.logs import current_execution
@@ -124,6 +125,7 @@ class RunnerPool:
         self._has_sentry = False
         self._threads = DaemonThreads(concurrency, "raftsched-handler")
         self._processes = HandlerProcesses(processes, self._threads, recycling)
+        self._interrupts = Interrupts(self._processes, self.now_s)
         # The lease blocks that still have executions for a runner to take (`next < count`), oldest first.
         self._waiting: deque[HeldLeaseBlock] = deque()
         # Unstarted executions that a runner skipped because no process was free, as (block, index), oldest first. They
@@ -324,7 +326,9 @@ class RunnerPool:
         """Stops the handler of this execution. Returns False if it is not running or was already stopped."""
         for runner in self._runners:
             if runner.current is not None and runner.block is block and runner.index == index:
-                return self._stop(runner, runner.current, reason)
+                # A cancel ends a flow's lease, so the node answers a later Started report with LEASE_LOST.
+                is_known = reason is StopReason.LEASE_LOST and runner.current.finishes_steps
+                return not is_known and self._stop(runner, runner.current, reason)
         return False
 
     def announce_drain(self) -> None:
@@ -366,7 +370,7 @@ class RunnerPool:
             if runner.current is context:
                 runner.stopped_s = self.now_s()
                 context.mark_stopped(reason)
-                self._processes.kill(context)
+                self._processes.stop(context)
                 self._stopped_off_loop.append(stopped)
 
     def interrupt_off_loop(self, context: Context, reason: StopReason, schedule_stop: Callable[[], object]) -> bool:
@@ -379,7 +383,7 @@ class RunnerPool:
         self._interrupted.add(context)
         schedule_stop()
         context.mark_stopped(reason)
-        self._processes.kill(context)
+        self._processes.stop(context)
         return True
 
     def enforce_timeouts_off_loop(self, loop: asyncio.AbstractEventLoop, handled: set[Context]) -> None:
@@ -461,6 +465,8 @@ class RunnerPool:
         earlier = None if context in self._interrupted else context.stop_reason
         self._interrupted.discard(context)
         if earlier is not None and (earlier is not StopReason.CANCELLED or reason is StopReason.CANCELLED):
+            if reason not in CANCELS:
+                self._interrupts.end_wait(runner, context)
             return False
         stack_frames = None
         if reason is StopReason.RUN_TIMEOUT and earlier is None and runner.task is not None:
@@ -476,10 +482,7 @@ class RunnerPool:
             self._unreleased.add(runner)
         else:
             _send_notes(runner, context)
-        if runner.mode is Mode.ASYNC and runner.task is not None:
-            runner.task.cancel()
-        elif runner.mode is PROCESS:
-            self._processes.kill(context)
+        self._interrupts.after_stop(runner, context)
         extra = {**log_fields(runner.block, runner.index), "reason": str(reason)}
         logger.warning("stopping a handler: %s", reason, extra=extra)
         if stack_frames is not None:

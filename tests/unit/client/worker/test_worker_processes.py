@@ -258,7 +258,7 @@ async def test_a_process_killed_just_after_its_outcome_is_not_reused() -> None:
     await asyncio.sleep(0)
     # The thread has received the outcome, but the event loop has not processed it yet.
     assert thread_is_free.wait(DEADLINE_S)
-    processes.kill(stopped)
+    processes.stop(stopped)
     pid = await first
     await marker
     assert await processes.run(handlers.return_upstreams, context()) != pid
