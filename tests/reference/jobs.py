@@ -147,6 +147,8 @@ class Family:
     # The payload for which each signal was sent, and the signals that waits have returned.
     sent_for: dict[str, str] = field(default_factory=dict)
     received: set[str] = field(default_factory=set)
+    # Those of them that were sent again since a wait last returned them.
+    sent_again: set[str] = field(default_factory=set)
     # By step: whether it has a key of its own, which is None after a renewal, and the number of renewals.
     step_keys: dict[object, tuple[bool | None, int]] = field(default_factory=dict)
     # The key that the cluster has given for each step and number of renewals.
@@ -482,6 +484,12 @@ class Job:
     def is_of_cleanup(self) -> bool:
         """Whether it is a cleanup or descends from one."""
         return self.is_cleanup or any(one.job.is_cleanup for one in self.ancestors)
+
+    @property
+    def is_of_unfinished_cleanup(self) -> bool:
+        lineage = [self, *(one.job for one in self.ancestors)]
+        nearest = next((one for one in lineage if one.is_cleanup), None)
+        return bool(nearest and nearest.parent and nearest.parent.family.is_cleaning)
 
     @property
     def is_spawn_cancelled(self) -> bool:

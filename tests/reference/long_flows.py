@@ -121,10 +121,10 @@ class LongFlows(Turns):
             has_copy = job.shared_signals.get(name) == (flow.signals[name], flow.sent_for[name])
             if has_copy and not (flow.is_triggered and name in job.signals):
                 job.shared_signals[name] = flow.signals[name], payload
-                if name in old.received:
+                if name in old.received - old.sent_again:
                     del job.shared_signals[name]
             flow.sent_for[name] = payload
-            if name in old.received:
+            if name in old.received - old.sent_again:
                 del flow.signals[name]
         flow.family = Family(has_begun=True, signals=old.signals, sent_for=old.sent_for, round=old.round + 1)
         flow.family.cleanups, flow.family.has_named = old.cleanups, old.has_named

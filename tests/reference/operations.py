@@ -624,6 +624,8 @@ def _by_filter(
     wanted = searches.drawn(world, step, may_use_key=command != "job cancel") if "searches" in world.features else None
     # The action may delete what the filter needs.
     spared = wanted.spared() if wanted else set()
+    spares_cleanups = not handler and kind.startswith(("CANCEL", "DELETE"))
+    cleaning = {job for job in world.model.present() if spares_cleanups and job.is_of_unfinished_cleanup}
     options += [wanted.options] if wanted else []
     line = f"{command} {' '.join(options) or '--all'}{_flags(settings)} --yes --wait"
     if step.rng.random() < 0.5:
@@ -641,6 +643,7 @@ def _by_filter(
             and handler in (None, item.spec.handler)
             and label in (None, job.spec.labels["env"])
             and item not in spared
+            and job not in cleaning
         )
 
     return matches

@@ -93,6 +93,7 @@ class Trees(Journals):
             entry.signal, entry.value = next(one for one in parent.visible_signals.items() if one[0] in wait.signals)
             family.may_be_warned = True
             family.received.add(entry.signal)
+            family.sent_again.discard(entry.signal)
 
     def cancel_children(self, parent: Execution, key: str) -> None:
         self._record(parent, "CANCEL", key)
@@ -145,7 +146,11 @@ class Trees(Journals):
         signals, is_triggered = (execution or job).signals, execution and execution.is_triggered
         has_ended = (execution.is_cut_off or not execution.is_open) if execution else job.is_cancelled
         if name in signals or has_ended:
-            return False if (execution.visible_signals if is_triggered else signals).get(name) == value else None
+            if (execution.visible_signals if is_triggered else signals).get(name) != value:
+                return None
+            if execution:
+                execution.family.sent_again |= {name} & execution.family.received
+            return False
         signals[name] = value
         payload = (execution or job.spec).payload
         if execution and execution.state == "DEAD_LETTER":
@@ -260,6 +265,9 @@ class Trees(Journals):
         spawns = parent.family.covered(wait)
         if wait.fail_fast and any(spawn.failed and not spawn.is_cancelled for spawn in spawns):
             return True
+        runs = [one for child in parent.family.children for one in child.executions]
+        if any(spawn.failed for spawn in spawns) and any(one.family.is_cleaning for one in runs):
+            return False
         return all(child.state in ENDS for spawn in spawns for child in spawn.children)
 
     def _end(self, execution: Execution, state: str, counted_as: str = "") -> None:

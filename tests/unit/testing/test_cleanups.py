@@ -214,3 +214,37 @@ def test_a_cleanup_beside_another_call_ends_the_flow_before_any_step(app: Worker
     ended = cluster.client.get_execution(execution_of(cluster, sent.job_id))
     assert (ended.state, shop.effects) == ("DEAD_LETTER", [])
     assert "name the cleanups of concurrent steps before those begin" in ended.error
+
+
+@pytest.mark.parametrize("kind", ["CANCEL_JOBS", "CANCEL_EXECUTIONS", "DELETE_JOBS"])
+@pytest.mark.parametrize("handler", ["", "refund"])
+def test_a_bulk_action_spares_cleanups_unless_it_names_them(
+    app: Worker, cluster: LocalCluster, kind: Any, handler: str
+) -> None:
+    shop = Shop(app, cluster)
+    sent, shop.outage = shop.order.send(1), 1
+    cluster.run_until_idle()
+    sent.cancel()
+    cluster.run_until_idle()
+    cluster.client.create_bulk_action(kind, **({"handler": handler} if handler else {"all": True}))
+    cluster.advance(2 * HOUR)
+    assert shop.effects == (["charge 1"] if handler else ["charge 1", "refund 1"])
+
+
+def test_a_wait_for_a_cancelled_child_lasts_until_its_cleanup_has_ended(app: Worker, cluster: LocalCluster) -> None:
+    shop = Shop(app, cluster)
+
+    @app.task(name="rebooking")
+    def rebooking() -> None:
+        ctx = current_context()
+        first = ctx.spawn([shop.order.prepare(1)], key="first")
+        ctx.sleep(60)
+        first.cancel()
+        ctx.wait(allow_failures=True)
+        ctx.step("rebook", shop.effects.append, "rebook")
+
+    sent, shop.outage = rebooking.send(), 1
+    cluster.advance(120)
+    assert "waits for the cleanup of its cancelled child" in cluster.client.explain(sent.job_id).summary
+    cluster.advance(2 * HOUR)
+    assert shop.effects == ["charge 1", "refund 1", "rebook"]

@@ -204,3 +204,24 @@ def test_each_round_has_its_own_key_outside_steps(app: Worker, cluster: LocalClu
     cluster.advance(10 * DAY)
     kept = [cluster.client.get_key(f"{run_key}-{n:016x}") is not None for n in (1, 13)]
     assert kept == [False, True]
+
+
+def test_a_signal_that_is_sent_again_after_its_wait_reaches_the_next_round(app: Worker, cluster: LocalCluster) -> None:
+    refreshes: list[str] = []
+
+    @app.task(name="mirror")
+    def mirror() -> None:
+        ctx = current_context()
+        ctx.wait(signal="refresh")
+        ctx.step("refresh", refreshes.append, "refresh")
+        ctx.sleep(60)
+        ctx.continue_as_new(mirror.prepare())
+
+    cluster.add_worker(app)
+    sent = mirror.send()
+    # The first two come before the wait, and count as one. So do the last two.
+    assert [sent.signal("refresh"), sent.signal("refresh")] == [True, False]
+    cluster.run_until_idle()
+    assert (len(refreshes), sent.signal("refresh"), sent.signal("refresh")) == (1, False, False)
+    cluster.advance(DAY)
+    assert len(refreshes) == 2

@@ -23,7 +23,8 @@ from raftsched.state.queries.search.progress import Progress, take
 from raftsched.store import keys, rows
 from raftsched.store.cursors import keys_with_prefix
 from raftsched.store.environment import View, level_of
-from raftsched.store.executions.families import Family, parent_of
+from raftsched.store.executions import families
+from raftsched.store.executions.families import ChildRange, Family, parent_of
 from raftsched.store.executions.replays import is_finished
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import counted_items, dormancy, job_table
@@ -71,16 +72,21 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Ite
         takes_trees = level_of(view) >= levels.DELETED_DESCENDANTS
     else:
         takes_trees = action.kind in (bulk_pb2.BULK_KIND_CANCEL_JOBS, bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS)
-    has_trees = takes_trees and view.cursor(view.tables.families).first()
-    return _without_descendants(view, action, scan) if has_trees else scan
+    if not (takes_trees and view.cursor(view.tables.families).first()):
+        return scan
+    wanted = action.executions if action.kind in ON_EXECUTIONS else action.jobs
+    names_job = wanted.name_contains or action.executions.job_id or action.executions.job_name
+    is_aimed = wanted.handler or wanted.parent_job_id or names_job
+    return _without_descendants(view, action, scan, spares_cleanups=not is_aimed)
 
 
 def _without_descendants(
-    view: View, action: bulk_pb2.BulkAction, scan: Iterator[Progress[int]]
+    view: View, action: bulk_pb2.BulkAction, scan: Iterator[Progress[int]], *, spares_cleanups: bool
 ) -> Iterator[Progress[int]]:
     """Omits the items that the cancel or the deletion of another item, an ancestor that needs them, will reach.
 
     Cancelling them first would end their parent's wait, and so start its next stage. Deleting them would be refused.
+    `spares_cleanups` also omits the cleanups that an earlier cancel has started, and their descendants.
     """
     reader, on_executions = ExecutionReader(view), action.kind in ON_EXECUTIONS
     job_matcher, execution_matcher = JobMatcher(view, action.jobs), ExecutionMatcher(view, action.executions)
@@ -105,9 +111,19 @@ def _without_descendants(
             is_item = derived_state(view, job_row) in STATES[action.kind] and job_matcher.matches(packed_job, job_row)
         return is_item or covers(parent_of(view, family.job))
 
+    @cache
+    def is_spared(siblings: ChildRange | None) -> bool:
+        if siblings is None:
+            return False
+        spawn, family = families.get_spawn(view, siblings.family, siblings.spawn), families.get(view, siblings.family)
+        return spawn.unfinished > 0 if spawn.is_cleanup else is_spared(families.range_of(view, family.job))
+
+    def is_omitted(job: int) -> bool:
+        return covers(parent_of(view, job)) or (spares_cleanups and is_spared(families.range_of(view, job)))
+
     for progress in scan:
         item, row = progress.found or (0, b"")
-        if item and covers(parent_of(view, rows.number_at(row, rows.EXECUTION_JOB) if on_executions else item)):
+        if item and is_omitted(rows.number_at(row, rows.EXECUTION_JOB) if on_executions else item):
             yield Progress(item - 1, progress.cost + 2 * LOOKUP_COST)
         else:
             yield progress

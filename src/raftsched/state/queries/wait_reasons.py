@@ -12,6 +12,7 @@ from raftsched.state.queries.executions import ExecutionRecord, get_execution
 from raftsched.state.queries.jobs import JobRecord, get_profile
 from raftsched.store import keys
 from raftsched.store.environment import View
+from raftsched.store.executions import winding_down
 from raftsched.store.executions.families import NEVER_MS, Counts, Wait
 from raftsched.store.jobs import dormancy, key_holders
 
@@ -62,7 +63,10 @@ def describe_wait(view: View, execution: int, wait: Wait) -> str:
         return f'waits for the next try of the step "{step}"' if step else "waits for the end of a sleep"
     if wait.signal:
         return "waits for the signal " + " or ".join(f'"{name}"' for name in wait.signals)
-    counts = Counts.of(awaited_spawns(view, execution, wait))
+    counts = Counts.of(spawns := awaited_spawns(view, execution, wait))
+    has_ended = counts.failed and not counts.unfinished
+    if has_ended and (child := winding_down.first_child(view, spawns[0].family, with_cleanups=True)):
+        return f"waits for the cleanup of its cancelled child, execution {child}"
     verb = "has returned, and waits" if wait.returned else "waits"
     failed = f"; {counts.failed:,} failed" if counts.failed else ""
     return (

@@ -45,7 +45,7 @@ from raftsched.store.writer import Writer
 
 OWN, BY_EXECUTION, BY_JOB, BY_CHILD, WAIT, SIGNAL, PAGE = b"F", b"E", b"J", b"C", b"W", b"S", b"P"
 SPAWN, SPAWN_KEY, UPLOAD, RANGE, TIMED_OUT, LATE_FAILURE = b"s", b"k", b"u", b"r", b"t", b"l"
-RECEIVED, ROOT, CLEANUPS, NEXT_ROUND, WINDING_CHILD, REMOVAL = b"g", b"o", b"c", b"n", b"w", b"m"
+RECEIVED, ROOT, CLEANUPS, NEXT_ROUND, WINDING_CHILD, CLEANING_CHILD, REMOVAL = b"g", b"o", b"c", b"n", b"w", b"e", b"m"
 WALK, TRIGGERED, ORPHANS, WINDING_DOWN = b"K", b"T", b"O", b"X"
 JOURNAL_OF, JOURNAL, BY_LEASE, SUPERSEDED = b"H", b"N", b"L", b"D"
 # The queues sort last, so one seek shows whether there is any work.

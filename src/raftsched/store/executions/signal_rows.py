@@ -4,7 +4,7 @@ SIGNAL, job u64, family u64 (0: a one-off job's), hash of the name -> encoding u
 the key of a signal, ARRIVAL -> a number u64 that grows with each signal
 the key of a signal, RECEIVER -> Receiver
 TRIGGERED, execution u64 -> empty: a triggered run of a one-off, or its replay
-OWN, family u64, RECEIVED, hash of the name -> empty: a wait has returned this signal
+OWN, family u64, RECEIVED, hash of the name -> a wait has returned this signal; empty, or SENT_AGAIN since
 
 Signals that earlier releases wrote may lack the rows ARRIVAL and RECEIVER.
 """
@@ -21,6 +21,7 @@ from raftsched.store.jobs import payloads
 from raftsched.store.writer import Writer
 
 ARRIVAL, RECEIVER = b"a", b"r"
+SENT_AGAIN = b"\x01"
 
 
 class Receiver(NamedTuple):
@@ -58,6 +59,12 @@ def keys_of(reader: Reads, job: int, family: int) -> dict[bytes, bytes]:
 
 def received_key(family: Family, name: str) -> bytes:
     return families.own_key(family.id, families.RECEIVED) + hashed(name)
+
+
+def consumed(reader: Reads, family: Family) -> set[bytes]:
+    """Returns the hashed names of the signals that a wait has returned, and that nobody has sent again since."""
+    prefix = families.own_key(family.id, families.RECEIVED)
+    return {key.removeprefix(prefix) for key, value in families.scan(reader, prefix) if value != SENT_AGAIN}
 
 
 def exists(reader: Reads, key: bytes) -> bool:

@@ -6,6 +6,7 @@ wait for what it has left running. state/rules/children/cleanups.py has the rule
 
     WINDING_DOWN, execution u64 -> Owners
     OWN, the parent's family u64, WINDING_CHILD, execution u64 -> empty
+    OWN, the parent's family u64, CLEANING_CHILD, execution u64 -> empty: it winds down with cleanups
     OWN, family u64, REMOVAL -> empty: the family is to be removed once it and its children have wound down
 
 Invariant: a child has both of the first two rows, or neither. They outlast the rows of the execution and its job.
@@ -16,7 +17,7 @@ from typing import NamedTuple
 from raftsched.store import id_columns, keys
 from raftsched.store.environment import Reads
 from raftsched.store.executions import families
-from raftsched.store.executions.families import WINDING_CHILD, WINDING_DOWN, Family, key_of, own_key
+from raftsched.store.executions.families import CLEANING_CHILD, WINDING_CHILD, WINDING_DOWN, Family, key_of, own_key
 from raftsched.store.writer import Writer
 
 
@@ -59,9 +60,19 @@ def on_handlers_stopped(writer: Writer, execution: int) -> None:
         end(writer, execution, owners)
 
 
-def first_child(reader: Reads, family: int) -> int:
+def first_child(reader: Reads, family: int, *, with_cleanups: bool = False) -> int:
     """Returns the execution of a child that is winding down, or 0."""
-    return keys.unpack_id(next(families.scan_keys(reader, own_key(family, WINDING_CHILD)), bytes(8))[-keys.ID_BYTES :])
+    prefix = own_key(family, CLEANING_CHILD if with_cleanups else WINDING_CHILD)
+    return keys.unpack_id(next(families.scan_keys(reader, prefix), bytes(8))[-keys.ID_BYTES :])
+
+
+def set_cleaning(writer: Writer, child: Family, *, is_cleaning: bool) -> None:
+    if siblings := families.range_of(writer, child.job):
+        key = key_of(own_key(siblings.family, CLEANING_CHILD), child.execution)
+        if is_cleaning:
+            writer.put(writer.tables.families, key, b"")
+        elif writer.delete(writer.tables.families, key):
+            families.recheck_later(writer, siblings.family)
 
 
 def defers_removal(writer: Writer, family: Family) -> bool:

@@ -25,7 +25,7 @@ from raftsched.store.jobs import movable_payloads
 from raftsched.v1.child_pb2 import ContinueAsNewRequest
 
 # Distinguishes the wait for the next round from every wait of a handler.
-_WAIT_REPEAT = 0xFFFFFFFF
+WAIT_REPEAT = 0xFFFFFFFF
 _HEAD_BYTES = 2 * keys.ID_BYTES
 
 
@@ -51,7 +51,7 @@ def apply_continue_as_new(context: ApplyContext, command: ContinueAsNewRequest) 
     go_past_failures(context, journal_for(context, execution, execution_row), command.token)
     head = id_columns.pack_ids((command.token, families.FIRST_ROUND_ID + context.token))
     writer.put(context.tables.families, families.own_key(family.id, families.NEXT_ROUND), head + command.payload)
-    wait = Wait(command.token, context.now_ms, through_spawn=family.spawns, repeat=_WAIT_REPEAT)
+    wait = Wait(command.token, context.now_ms, through_spawn=family.spawns, repeat=WAIT_REPEAT)
     writer.put(context.tables.families, families.wait_key(family), wait.pack())
     return Done()
 
@@ -59,7 +59,7 @@ def apply_continue_as_new(context: ApplyContext, command: ContinueAsNewRequest) 
 def begin_if_staged(context: ApplyContext, family: Family, wait: Wait, execution_row: bytes) -> None:
     """Call when the execution's wait has ended, before it becomes ready."""
     writer, table = context.writer, context.tables.families
-    staged = writer.get(table, families.own_key(family.id, families.NEXT_ROUND)) if wait.repeat == _WAIT_REPEAT else b""
+    staged = writer.get(table, families.own_key(family.id, families.NEXT_ROUND)) if wait.repeat == WAIT_REPEAT else b""
     if not staged or (head := keys.unpack_pair(staged[:_HEAD_BYTES]))[0] != wait.token:
         return
     writer.read_bytes += len(staged)
@@ -70,7 +70,7 @@ def begin_if_staged(context: ApplyContext, family: Family, wait: Wait, execution
     journal = StoredJournal(id=round_id, execution=execution, payload_digest=digest, strict=True)
     journal.round, journal.round_token = old.round + 1, wait.token
     successor = Family(round_id, family.job, execution, family.depth)
-    _pass_signals(context, family, old, journal, execution_row)
+    _pass_signals(context, family, journal, execution_row)
     cleanups.hand_over(context, family, successor)
     parents.keep(context, successor)
     journals.put(writer, journal)
@@ -97,14 +97,12 @@ def _with_payload(context: ApplyContext, execution_key: bytes, execution_row: by
     return context.executions.get_all([execution_key])[0]
 
 
-def _pass_signals(
-    context: ApplyContext, family: Family, old: StoredJournal, journal: StoredJournal, execution_row: bytes
-) -> None:
-    """Forgets the signals that the old round has returned, and lets the others count for the new payload."""
-    writer, table, returned = context.writer, context.tables.families, replay_choices.received(context.writer, old)
+def _pass_signals(context: ApplyContext, family: Family, journal: StoredJournal, execution_row: bytes) -> None:
+    """Forgets the signals that the old round has consumed, and lets the others count for the new payload."""
+    writer, table, consumed = context.writer, context.tables.families, signal_rows.consumed(context.writer, family)
     own, next_own = (families.key_of(families.SIGNAL, family.job, owner) for owner in (family.id, journal.id))
     for name, key, _ in list(replay_choices.signals_of(writer, family.execution, execution_row)):
-        if name in returned:
+        if name in consumed:
             signal_rows.forget(writer, [key])
         else:
             signal_rows.readdress(writer, key, journal.payload_digest)

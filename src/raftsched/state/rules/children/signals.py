@@ -63,6 +63,7 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
         if signal_rows.value_at(writer, seen.key) != value:
             run = {"execution_id": str(execution)} if is_triggered else {}
             raise SignalConflict(field="signal", signal=command.signal, **run)
+        _keep_for_next_round(context, execution, command.signal)
         return Signalled(job, existed=True)
     if not _can_run(context, job, job_row, execution):
         subject = "execution" if command.execution else "job"
@@ -89,6 +90,13 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
     for key in list(families.scan_keys(writer, waits)):
         families.recheck_later(writer, keys.unpack_id(key[-keys.ID_BYTES :]))
     return Signalled(job, existed=False)
+
+
+def _keep_for_next_round(context: ApplyContext, execution: int, name: str) -> None:
+    """A signal that is sent again after a wait has returned it is a new event for a flow that continues as new."""
+    family = families.of_execution(context.writer, execution) if context.level >= levels.ROUNDS else None
+    if family and signal_rows.exists(context.writer, key := signal_rows.received_key(family, name)):
+        context.writer.put(context.tables.families, key, signal_rows.SENT_AGAIN)
 
 
 def _awaits_jobs_payload(context: ApplyContext, execution: int, execution_row: bytes) -> bool:

@@ -16,6 +16,7 @@ from raftsched.state.rules.executions.revoke import revoke
 from raftsched.store import keys, rows
 from raftsched.store.executions import families, journals, signal_rows, trees
 from raftsched.store.executions.families import NEVER_MS, Counts, Family, Spawn, Wait
+from raftsched.store.executions.winding_down import first_child
 from raftsched.v1.child_pb2 import (
     JOURNAL_ENTRY_TYPE_STEP,
     JOURNAL_OUTCOME_FAILED,
@@ -93,7 +94,8 @@ def evaluate(context: ApplyContext, family: Family, wait: Wait, spawns: Sequence
     elif not (family.replaying or trees.is_cancelled(context.writer, context.executions, family)):
         if wait.fail_fast and any(spawn.failed and not spawn.cancelled for spawn in spawns):
             return WaitChecked(WAIT_OUTCOME_CHILD_FAILED, counts)
-        if not counts.unfinished:
+        awaits_cleanups = counts.failed and not wait.returned and wait.repeat != rounds.WAIT_REPEAT
+        if not (counts.unfinished or (awaits_cleanups and first_child(context.writer, family.id, with_cleanups=True))):
             return WaitChecked(WAIT_OUTCOME_DONE, counts)
     return WaitChecked(WAIT_OUTCOME_SUSPEND, counts)
 
