@@ -65,14 +65,15 @@ def _may_be_skipped(entry: JournalEntry) -> bool:
 class Journal:
     """The entries that a run found at its start, and which of them it has reached. An entry's position is its index."""
 
-    def __init__(self, entries: Sequence[JournalEntry] = ()) -> None:
-        self.entries = entries
+    def __init__(self, entries: Sequence[JournalEntry] = (), *, after: "Journal | None" = None) -> None:
+        """`after` has the earlier entries, and stays as it is."""
+        self.entries: Sequence[JournalEntry] = [*after.entries, *entries] if after else entries
         # The keys equal the entries' identities. Plain tuples are built several times as fast.
-        self._positions: dict[tuple[object, ...], int] = {}
-        self._patches: list[int] = []
+        self._positions: dict[tuple[object, ...], int] = after._positions.copy() if after else {}
+        self._patches: list[int] = after._patches.copy() if after else []
         # The entries of the calls that ran beside others.
-        self.concurrent: list[JournalEntry] = []
-        for position, entry in enumerate(entries):
+        self.concurrent: list[JournalEntry] = after.concurrent.copy() if after else []
+        for position, entry in enumerate(entries, len(self.entries) - len(entries)):
             if (kind := entry.type) == WAIT:
                 self._positions[kind, "", entry.repeat, entry.through_spawn, entry.fail_fast, (*entry.signals[:],)] = (
                     position

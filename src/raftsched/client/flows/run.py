@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn
+from weakref import WeakKeyDictionary
 
 from google.protobuf.message import Message
 
@@ -30,6 +31,7 @@ from raftsched.client.flows.awaiters import gathers_of
 from raftsched.client.flows.branches import current_task
 from raftsched.client.flows.failures import Failures
 from raftsched.client.flows.journal import CANCEL, CLEANUP, SPAWN, STEP, WAIT, Identity, Journal, is_settled
+from raftsched.client.flows.journal_cache import JournalCache
 from raftsched.client.flows.operations import Operation, Operations, Performing, in_operation, in_step, step_key
 from raftsched.client.flows.ordering import Order
 from raftsched.client.flows.siblings import Siblings
@@ -53,6 +55,9 @@ _NEWER_CODE_SNOOZE_S = 5
 _PAGE_ENTRIES = 1_000
 _MAX_UNHANDLED = 1_000
 _MAX_NAME_LENGTH = 150
+
+# A cache lasts as long as its worker's connection to one cluster.
+_caches = WeakKeyDictionary[Calls, JournalCache]()
 
 
 class Run:
@@ -94,16 +99,17 @@ class Run:
 
     async def read_journal(self) -> None:
         """Reads the journal, before the handler starts. No timeout of the handler can then hit a remembered call."""
-        request = child_pb2.GetJournalRequest(**self.lease, page_size=_PAGE_ENTRIES)
-        entries: list[JournalEntry] = []
-        while True:
-            page: child_pb2.GetJournalResponse = await self.ask(self.calls, request)
-            entries += page.entries[:]
-            if not page.next_page_token:
-                break
-            request.page_token = page.next_page_token
-        self.journal = Journal(entries)
+        cache = _caches.get(self.calls) or _caches.setdefault(self.calls, JournalCache())
+        self.journal = await cache.read(self.lease["execution_id"], self._read_pages)
         self.order = Order(self.journal)
+
+    async def _read_pages(self, start: int) -> list[child_pb2.GetJournalResponse]:
+        request = child_pb2.GetJournalRequest(**self.lease, start=start, page_size=_PAGE_ENTRIES)
+        pages: list[child_pb2.GetJournalResponse] = [await self.ask(self.calls, request)]
+        while token := pages[-1].next_page_token:
+            request.page_token = token
+            pages.append(await self.ask(self.calls, request))
+        return pages
 
     def end(self, ending: BaseException, refusal: BaseException | None = None) -> NoReturn:
         """Fixes the run's outcome, unless it has one. Raises that outcome, or `refusal` in its place."""
