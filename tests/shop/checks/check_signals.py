@@ -20,10 +20,10 @@ payments: list[tuple[int, object]] = []
 
 
 @app.task
-def tally(numbers: list[int]) -> list[int]:
+def collect(numbers: list[int]) -> list[int]:
     numbers = [*numbers, current_context().wait(signal="number")]
     if len(numbers) < 3:
-        current_context().continue_as_new(tally.prepare(numbers))
+        current_context().continue_as_new(collect.prepare(numbers))
     return numbers
 
 
@@ -133,7 +133,7 @@ class ThroughTheOutbox(Signals, TransactionTestCase):
 
     def test_a_loop_gets_its_signals_in_order(self):
         with transaction.atomic():
-            sent = tally.sent(tally.using(sender=DirectSender()).send([]).job_id)
+            sent = collect.sent(collect.using(sender=DirectSender()).send([]).job_id)
             for value in range(3):
                 sent.signal("number", value)
         for _ in range(3):

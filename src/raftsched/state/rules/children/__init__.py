@@ -35,7 +35,8 @@ Invariants:
 * A family is *open* while its parent is unfinished or an unresolved dead letter. Its children stay until it is no
   longer open or being cancelled (retention/kept_children.py). The family is removed after its parent's execution.
 
-A flow that continues as new gets a new family and journal for each *round* (rounds.py).
+A flow that continues as new gets a new family and journal for each *round* (rounds.py). step_keys.py decides the
+idempotency keys of steps.
 
 Cancels, replays and removals reach the children in bounded slices; see commands/family_work.py.
 """
