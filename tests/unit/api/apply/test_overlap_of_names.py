@@ -146,7 +146,9 @@ async def test_the_backfills_of_a_predecessor_and_its_successor_both_finish(
     backfills = []
     for resources in (two_roots("c", policy), two_roots("d", policy) if successor == "workflow" else singles):
         await outcomes(sdk, resources)
-        backfills += [await sdk.create_backfill(name, START - 2 * MINUTE, START) for name in "ab"]
+        # A successor's backfill is refused for times that its predecessor's has yet to run.
+        end = START - len(backfills) * MINUTE
+        backfills += [await sdk.create_backfill(name, end - 2 * MINUTE, end) for name in "ab"]
     if paused:
         await sdk.pause(paused)
     for step in range(8):

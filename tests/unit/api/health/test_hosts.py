@@ -4,6 +4,7 @@ from datetime import timedelta
 
 import pytest
 
+from raftsched.api.jobs import convert
 from raftsched.client import InvalidField, JobSpec, RetryPolicy
 from tests.unit.api.harness import Harness
 from tests.unit.api.host_runs import connect, run
@@ -108,7 +109,9 @@ async def test_idle_runs_do_not_hide_a_failure_of_their_own_line_until_it_succee
 
 
 async def test_chatter_comes_after_an_error_and_passwords_are_masked(harness: Harness) -> None:
-    dump = await add_line(harness, "db1", "dump", "mysqldump -pS3cretPw9 shop | gzip")
+    with pytest.MonkeyPatch.context() as earlier_release:
+        earlier_release.setattr(convert, "refuse_passwords", lambda _: None)
+        dump = await add_line(harness, "db1", "dump", "mysqldump -pS3cretPw9 shop | gzip")
     warnings = {dump: "[Warning] a password is insecure\nGot error: S3cretPw9 is wrong\nbye"}
     for name in "abcdef":
         warnings[await add_line(harness, "db1", name, f"tar c /{name}")] = "tar: Removing leading slash"
