@@ -208,6 +208,13 @@ def test_a_changed_signature_or_result_type_fails(cluster: LocalCluster) -> None
         assert word in problem.error
 
 
+def test_a_flow_that_stays_in_an_abandoned_queue_is_named(cluster: LocalCluster) -> None:
+    start(cluster, waits)
+    problem = problem_of(cluster, waits, queues=["orders"])
+    assert (problem.would_fail, "stays in the queue default" in problem.error) == (False, True)
+    assert check(cluster, app_with(waits, queues=["orders", "default"])) == PASSED
+
+
 def test_a_missing_handler_fails_only_in_the_queues_and_namespace_of_the_app(cluster: LocalCluster) -> None:
     start(cluster, waits)
     for settings, count in (({}, 1), ({"namespace": "*"}, 1), ({"queues": ["mail"]}, 0), ({"namespace": "test"}, 0)):

@@ -25,7 +25,7 @@ _MAX_LISTED = 20
 _EXIT_S = 1.0
 
 
-def check_and_exit(load: Callable[[], App], handlers: Sequence[str], *, as_json: bool) -> None:
+def check_and_exit(load: Callable[[], App], handlers: Sequence[str], *, only_own_queues: bool, as_json: bool) -> None:
     """Exits with 1 if a flow has a problem. The application's import is part of the check, and changes nothing."""
     results: list[FlowCheck] = []
 
@@ -33,7 +33,7 @@ def check_and_exit(load: Callable[[], App], handlers: Sequence[str], *, as_json:
         asyncio.get_running_loop().set_default_executor(DaemonExecutor(_EXIT_S))
         watch = asyncio.create_task(_exit_if_blocked(as_duration(app.stuck_after, "stuck_after").total_seconds()))
         try:
-            results.append(await check_flows(app, handlers=handlers))
+            results.append(await check_flows(app, handlers=handlers, only_own_queues=only_own_queues))
         finally:
             watch.cancel()
             await cancel_remaining_tasks(_EXIT_S)

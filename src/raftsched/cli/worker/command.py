@@ -287,7 +287,12 @@ def worker(
             return app
 
         if check_flows:
-            check_and_exit(lambda: configured(_load(application or "")), handlers, as_json=connection.as_json)
+            check_and_exit(
+                lambda: configured(_load(application or "")),
+                handlers,
+                only_own_queues=bool(queues),
+                as_json=connection.as_json,
+            )
             return
         if url is not None:
             app = _http_worker(connection, url, handlers, headers, timeout_ms)

@@ -76,11 +76,14 @@ class FlowCheck:
     problems: list[FlowProblem]
 
 
-async def check_flows(app: App, *, handlers: Sequence[str] = (), in_thread: InThread | None = None) -> FlowCheck:
-    """Checks the flows in the App's queues and namespace. Raises RaftschedError if the cluster cannot be read.
+async def check_flows(
+    app: App, *, handlers: Sequence[str] = (), only_own_queues: bool = False, in_thread: InThread | None = None
+) -> FlowCheck:
+    """Checks the flows of the App's queues and handlers. Raises RaftschedError if the cluster cannot be read.
 
     Args:
         handlers: Shell patterns that limit the check to some handlers.
+        only_own_queues: Leaves out the flows of the App's handlers in queues that it does not serve.
         in_thread: Calls the blocking handlers, one flow at a time. Default: threads of the check's own.
     """
     WorkerInternals(app).check_for_serving()
@@ -94,7 +97,8 @@ async def check_flows(app: App, *, handlers: Sequence[str] = (), in_thread: InTh
         stack.callback(threads.close)
         calls = HandlerCalls(app.addresses, app.credentials, app.token)
         stack.push_async_callback(calls.close)
-        return await _Check(app, calls, in_thread or threads.run).run(handlers or ("*",), concurrency)
+        check = _Check(app, calls, in_thread or threads.run)
+        return await check.run(handlers or ("*",), concurrency, only_own_queues=only_own_queues)
 
 
 @contextlib.contextmanager
@@ -138,10 +142,10 @@ class _Check:
         # By handler, the number of dry runs that have not ended in time.
         self._hangs: Counter[str] = Counter()
 
-    async def run(self, patterns: Sequence[str], concurrency: int) -> FlowCheck:
+    async def run(self, patterns: Sequence[str], concurrency: int, *, only_own_queues: bool) -> FlowCheck:
         running: set[asyncio.Task[None]] = set()
         try:
-            async for flow in self._listed():
+            async for flow in self._listed(frozenset(() if only_own_queues else self._handlers.hello_names)):
                 if any(fnmatchcase(flow.handler, pattern) for pattern in patterns):
                     running.add(asyncio.create_task(self._check(flow.id)))
                     await _until_fewer(running, concurrency)
@@ -152,19 +156,19 @@ class _Check:
             await asyncio.gather(*running, return_exceptions=True)
         return FlowCheck(self._flows, sorted(self._problems.values(), key=lambda one: -len(one.job_ids)))
 
-    async def _listed(self) -> AsyncIterator[Execution]:
+    async def _listed(self, handlers: frozenset[str]) -> AsyncIterator[Execution]:
+        """Yields the flows in the App's queues, and those of these handlers in any queue."""
         namespace = self._app.served_namespace
         if namespace in ("*", "default"):
             # As for a worker, a token for one namespace decides.
             caller = await self._read(lambda stubs: stubs.access.WhoAmI, access_pb2.WhoAmIRequest())
             namespace = caller.grant.namespace or namespace.strip("*")
-        for queue in dict.fromkeys(self._app.queues):
-            # One listing has all states, so that it misses no flow whose state changes meanwhile.
-            wanted = execution_pb2.ExecutionFilter(namespace=namespace, queue=queue, states=_UNFINISHED)
-            with contextlib.suppress(UnknownName):
-                async for execution in self._executions(execution_pb2.ListExecutionsRequest(filter=wanted)):
-                    if _will_run_as_flow(execution):
-                        yield execution
+        # One listing has all states, so that it misses no flow whose state changes meanwhile.
+        wanted = execution_pb2.ExecutionFilter(namespace=namespace, states=_UNFINISHED)
+        with contextlib.suppress(UnknownName):
+            async for one in self._executions(execution_pb2.ListExecutionsRequest(filter=wanted)):
+                if _will_run_as_flow(one) and (one.queue in self._app.queues or one.handler in handlers):
+                    yield one
 
     async def _executions(self, request: execution_pb2.ListExecutionsRequest) -> AsyncIterator[Execution]:
         request.page_size = _PAGE_SIZE
@@ -211,6 +215,9 @@ class _Check:
         name = flow.execution.handler
         if (served := self._handlers.hello_names) and name not in served:
             return Problem(f"The application has no handler {name}, so no worker of it would continue.", True)
+        if (queue := flow.execution.queue) not in self._app.queues:
+            advice = f"Keep a worker for it until its flows have ended, and give the check --queue {queue} too."
+            return Problem(f"The flow stays in the queue {queue}, which the application does not serve. {advice}")
         if self._hangs[name] < _MAX_HANGS:
             try:
                 dry_run = DryRun(await self._lease(flow), self._calls)

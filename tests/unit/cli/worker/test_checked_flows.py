@@ -75,7 +75,12 @@ def environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, 
 @pytest.fixture
 def check(environment: dict[str, str], tmp_path: Path) -> Check:
     def check(
-        first: str, *options: str, kind: str = "def", process: bool = False, django: bool = False
+        first: str,
+        *options: str,
+        queue: str = "default",
+        kind: str = "def",
+        process: bool = False,
+        django: bool = False,
     ) -> subprocess.CompletedProcess[str]:
         app = "from raftsched.django import app" if django else "app = App()"
         (tmp_path / "shop").mkdir(exist_ok=True)
@@ -86,8 +91,9 @@ def check(environment: dict[str, str], tmp_path: Path) -> Check:
             if django
             else ["raftsched", "worker", "shop.tasks:app"]
         )
+        queues = [f"--queue={queue}"] if queue else []
         return subprocess.run(
-            [sys.executable, "-B", "-m", *command, "--check-flows", *options],
+            [sys.executable, "-B", "-m", *command, "--check-flows", *queues, *options],
             cwd=tmp_path,
             env=os.environ | environment,
             capture_output=True,
@@ -127,10 +133,11 @@ def test_failures_are_grouped_and_named(check: Check) -> None:
 
 @pytest.mark.suite("long")
 def test_a_flow_that_ends_during_its_check_is_left_out(check: Check) -> None:
-    assert check("1 / 0", "--queue=moving").returncode == 1
+    assert "could not be checked:\n  The flow stays in the queue moving" in check("pass", queue="").stdout
+    assert check("1 / 0", queue="moving").returncode == 1
     command = '[sys.executable, "-m", "raftsched", "job", "cancel", str(ctx.job_id)]'
     variables = 'os.environ | dict(RAFTSCHED_TOKEN=os.environ["ADMIN_TOKEN"])'
-    ended = check(f"subprocess.run({command}, env={variables}, stdout=2); 1 / 0", "--queue=moving")
+    ended = check(f"subprocess.run({command}, env={variables}, stdout=2); 1 / 0", queue="moving")
     assert (ended.returncode, ended.stdout.startswith("0 flows in moving")) == (0, True)
 
 
