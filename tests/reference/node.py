@@ -166,6 +166,8 @@ class Node(LocalCore):
 
     def _step_fire(self) -> bool:
         index = self.machine.applied_index
+        # The clock stands still within a step, so a wait for further retries would never end.
+        self._fire._retry_wait_ms = range(0)
         return self._fire.poll() == 0.0 or self.machine.applied_index > index
 
     def _propose(self, command: command_pb2.Command, _ops: int, on_result: Callable[[Result], None], **_: Any) -> None:
