@@ -254,8 +254,18 @@ def send_signal(world: World, step: Step) -> None:
     if name == "sent" and execution and execution.family.wait and execution.family.wait.is_sleep:
         name = SLEEP
     step.text, step.rule = f"signal {name} = {value} to {f'{execution.id} of ' if execution else ''}{job}", RULE
-    is_new = world.model.signal(job, execution, name, value)
-    response = attempt(client.signal_execution if execution else client.signal, (execution or job).id, name, value)
+    distinct = name != SLEEP and job.id % 3 == 0
+    is_new = world.model.signal(job, execution, name, value, distinct=distinct)
+    if distinct:
+        receiver = {"execution_id": execution.id} if execution else {"id": job.id}
+        request = child_pb2.SignalJobRequest(
+            **receiver, signal=name, value=value, encoding="RESULT_ENCODING_BYTES", distinct=True
+        )
+        response = _call(world, "SignalJob", request)
+        if isinstance(response, child_pb2.SignalJobResponse):
+            response = not response.existed
+    else:
+        response = attempt(client.signal_execution if execution else client.signal, (execution or job).id, name, value)
     if expect(response, is_new is not None, RULE):
         _compare("whether the signal is new", response, is_new)
         step.is_audited = is_new

@@ -134,7 +134,9 @@ class Trees(Journals):
         family.journal[family.wait.identity].deadline_ms = self.now_ms
         execution.state = "WAITING"
 
-    def signal(self, job: Job, execution: Execution | None, name: str, value: bytes) -> bool | None:
+    def signal(
+        self, job: Job, execution: Execution | None, name: str, value: bytes, *, distinct: bool = False
+    ) -> bool | None:
         """Returns whether the signal is new, or None if it must be refused."""
         if name == SLEEP:
             return None
@@ -146,7 +148,7 @@ class Trees(Journals):
         signals, is_triggered = (execution or job).signals, execution and execution.is_triggered
         has_ended = (execution.is_cut_off or not execution.is_open) if execution else job.is_cancelled
         if name in signals or has_ended:
-            if (execution.visible_signals if is_triggered else signals).get(name) != value:
+            if distinct or (execution.visible_signals if is_triggered else signals).get(name) != value:
                 return None
             if execution:
                 execution.family.sent_again |= {name} & execution.family.received

@@ -1345,7 +1345,10 @@ type SignalJobRequest struct {
 	Value    []byte         `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"`
 	Encoding ResultEncoding `protobuf:"varint,6,opt,name=encoding,proto3,enum=raftsched.v1.ResultEncoding" json:"encoding,omitempty"`
 	// Keeps a late copy of the call from signalling a later run, or the next job of that name.
-	RequestId     *string `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	RequestId *string `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	// Makes the call an event of its own: if the name is taken, it fails with SIGNAL_CONFLICT even for an equal value,
+	// and the error then has the metadata `equal`. A repeat with the same request_id still succeeds.
+	Distinct      bool `protobuf:"varint,8,opt,name=distinct,proto3" json:"distinct,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1427,6 +1430,13 @@ func (x *SignalJobRequest) GetRequestId() string {
 		return *x.RequestId
 	}
 	return ""
+}
+
+func (x *SignalJobRequest) GetDistinct() bool {
+	if x != nil {
+		return x.Distinct
+	}
+	return false
 }
 
 type SignalJobResponse struct {
@@ -2557,7 +2567,7 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\tfire_time\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\bfireTime\x125\n" +
 	"\bend_time\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12\x18\n" +
 	"\ahandled\x18\x0e \x01(\bR\ahandled\x126\n" +
-	"\ajournal\x18\x0f \x01(\v2\x1c.raftsched.v1.JournalSummaryR\ajournal\"\x8b\x02\n" +
+	"\ajournal\x18\x0f \x01(\v2\x1c.raftsched.v1.JournalSummaryR\ajournal\"\xa7\x02\n" +
 	"\x10SignalJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12)\n" +
 	"\x04name\x18\x02 \x01(\v2\x15.raftsched.v1.JobNameR\x04name\x12!\n" +
@@ -2566,7 +2576,8 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\x05value\x18\x05 \x01(\fR\x05value\x128\n" +
 	"\bencoding\x18\x06 \x01(\x0e2\x1c.raftsched.v1.ResultEncodingR\bencoding\x12\"\n" +
 	"\n" +
-	"request_id\x18\a \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
+	"request_id\x18\a \x01(\tH\x00R\trequestId\x88\x01\x01\x12\x1a\n" +
+	"\bdistinct\x18\b \x01(\bR\bdistinctB\r\n" +
 	"\v_request_id\"Z\n" +
 	"\x11SignalJobResponse\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\x04R\x05jobId\x12\x18\n" +

@@ -7,7 +7,10 @@
 A held row is pinned, so a cancel or a send may overtake it without changing its receiver.
 """
 
+import bisect
 import hashlib
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
 from raftsched.client.errors import ExecutionNotFound, JobNotFound
@@ -15,6 +18,7 @@ from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.trailers import without_trailer
 from raftsched.client.sync import SyncClient
 from raftsched.client.types.values import JobState
+from raftsched.outbox.signal_rows import Addressed, addressed_of
 from raftsched.outbox.table import Claimed
 from raftsched.v1 import execution_pb2, job_pb2
 
@@ -23,8 +27,8 @@ if TYPE_CHECKING:
 
 # Stored as the error of a held row.
 HELD = "The signal waits until its flow is ready for it."
-# A flow that has never continued as new may never do so. It gets this long to free a name.
-FIRST_ROUND_MS = 60_000
+TAKEN = "The signal waits for its flow's next round, because its name is taken."
+REPEATED = "The signal repeats the previous one, and is dropped unless its flow continues as new."
 
 
 class Flow(NamedTuple):
@@ -38,7 +42,53 @@ class Flow(NamedTuple):
 
 
 def is_held(row: Claimed) -> bool:
-    return row.error == HELD
+    return row.error in (HELD, TAKEN, REPEATED)
+
+
+class Waiting:
+    """A handler's claimed rows, read once for a run of addressed rows and then kept up to date in memory.
+
+    The held signals of one job and name form a *line*. Only its first row is polled, and wakes the next when it leaves.
+    """
+
+    def __init__(self, rows: Iterable[Claimed]) -> None:
+        self._others: dict[int, Claimed] = {}
+        self._lines: defaultdict[int, dict[str, list[Addressed]]] = defaultdict(dict)
+        self._held: dict[int, Addressed] = {}
+        for row in rows:
+            self.add(row)
+
+    def add(self, row: Claimed) -> None:
+        if is_held(row):
+            signal = self._held[row.id] = addressed_of(row)
+            bisect.insort(self.line(signal), signal, key=_row_id)
+        else:
+            self._others[row.id] = row
+
+    def remove(self, row: Claimed) -> None:
+        self._others.pop(row.id, None)
+        if signal := self._held.pop(row.id, None):
+            line = self.line(signal)
+            del line[bisect.bisect_left(line, row.id, key=_row_id)]
+
+    def line(self, signal: Addressed) -> list[Addressed]:
+        return self._lines[signal.last_job_id].setdefault(signal.request.signal, [])
+
+    def firsts_before(self, signal: Addressed) -> dict[str, Claimed]:
+        """Returns the first row of each line of the signal's job that begins before it, by name."""
+        lines = self._lines[signal.last_job_id].items()
+        return {name: line[0].row for name, line in lines if line and line[0].row.id < signal.row.id}
+
+    def held_before(self, row: Claimed) -> Iterator[Addressed]:
+        return (signal for signal in self._held.values() if signal.row.id < row.id)
+
+    def others_before(self, row: Claimed) -> list[Claimed]:
+        """Returns the earlier rows that are not held, by id."""
+        return sorted(other for other in self._others.values() if other.id < row.id)
+
+
+def _row_id(signal: Addressed) -> int:
+    return signal.row.id
 
 
 async def read_flow(job_id: int, client: "Client") -> Flow:

@@ -59,11 +59,21 @@ from raftsched.client.internal.blocking_rpc import BlockingRpc
 from raftsched.client.internal.stored_jobs import create_each, stored_key, stored_message
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.sync import SyncClient
-from raftsched.client.tasks.cancels import deliver_deferred
 from raftsched.client.tasks.signals import find_jobs
 from raftsched.outbox import schedule_order, time_limits
 from raftsched.outbox.cancel_rows import cancel_of, is_cancel, key_of
-from raftsched.outbox.held_signals import FIRST_ROUND_MS, HELD, Flow, is_held, is_past, payload_digest, read_flow
+from raftsched.outbox.dead_letters import deliver_cancel, find_receivers
+from raftsched.outbox.held_signals import (
+    HELD,
+    REPEATED,
+    TAKEN,
+    Flow,
+    Waiting,
+    is_held,
+    is_past,
+    payload_digest,
+    read_flow,
+)
 from raftsched.outbox.schedule_rows import Mark, is_schedule, request_of
 from raftsched.outbox.signal_rows import Addressed, addressed_of, has_same_receiver, is_addressed, is_signal
 from raftsched.outbox.table import ROUND_BYTES, Backlog, Claimed, SetAside, Table, ids_that_fit, now_ms
@@ -95,8 +105,8 @@ _CANCEL_IN_DOUBT = (
     " key's present jobs are to be cancelled."
 )
 _REPLACED = "row %d of the outbox is deleted, because row %d changes the same schedule; it was set aside with: %s"
-# The job ids and names of the signals that a round has held so far, with their flows.
-_Held = dict[tuple[int, str], Flow]
+_CONFLICT = "row %d of the outbox waits until job %d continues as new or ends, because its signal %r has another value"
+_NO_ROW_ID = (1 << 63) - 1
 
 
 class _Round(NamedTuple):
@@ -147,12 +157,13 @@ class Relay:
         """
         handed_over, error = 0, None
         # Rows that keep waiting become due again when their claim expires, which may happen during this call.
-        tried: set[tuple[int, str]] = set()
+        # A row that this call has held gets one more try, because its turn may have come.
+        tried: set[tuple[int, str, bool]] = set()
         while claimed := self._claim():
             done = self._send(claimed)
             handed_over += done.registered
             if done.error is not None or done.registered < len(claimed):
-                error, rows = done.error or error, {(row.id, row.request_id) for row in claimed}
+                error, rows = done.error or error, {(row.id, row.request_id, is_held(row)) for row in claimed}
                 if rows <= tried:
                     break
                 tried |= rows
@@ -275,12 +286,11 @@ class Relay:
     def _send(self, claimed: Sequence[Claimed]) -> _Round:
         """Sends the claimed jobs, signals and cancels in order, then the changes. Raises the error of an outage."""
         rounds: list[_Round] = []
-        send_addressed = partial(self._send_addressed, held={})
         own = [*itertools.filterfalse(is_schedule, claimed)]
         ordered = heapq.merge(self._overtaken(own), own, key=lambda row: row.id)
         for are_addressed, group in itertools.groupby(ordered, is_addressed):
             rows = [*group]
-            rounds += map(send_addressed, rows) if are_addressed else [self._send_jobs(rows)]
+            rounds += self._send_addressed(rows) if are_addressed else [self._send_jobs(rows)]
         if changes := [*filter(is_schedule, claimed)]:
             rounds += self._send_changes(changes)
         return _Round(sum(one.registered for one in rounds), next((one.error for one in rounds if one.error), None))
@@ -301,42 +311,67 @@ class Relay:
             if row.id < before_id and row.id not in own_ids and row.error is None and _names_a_job(row):
                 yield row
 
-    def _send_addressed(self, row: Claimed, held: _Held) -> _Round:
-        """Sends a row after the earlier ones with its address. If one of those has failed and waits, so does this."""
-        for earlier in () if is_held(row) else self._claimed_before(row.id, {row.handler}):
-            if has_same_receiver(earlier, row) and not is_held(earlier) and (error := self._deliver(earlier, {}).error):
-                return self._settle([row], {row: error}, {})
-        return self._deliver(row, held)
+    def _send_addressed(self, rows: Sequence[Claimed]) -> Iterator[_Round]:
+        """Sends each row after the earlier ones with its address. If one of those has failed and waits, so does it."""
+        handlers = {row.handler for row in rows}
+        by_handler = {one: Waiting(self._claimed_before(rows[-1].id + 1, {one})) for one in handlers}
+        for row in rows:
+            waiting = by_handler[row.handler]
+            for earlier in () if is_held(row) else waiting.others_before(row):
+                if has_same_receiver(earlier, row) and (error := self._take_turn(earlier, waiting).error):
+                    yield self._settle([row], {row: error}, {})
+                    break
+            else:
+                yield self._take_turn(row, waiting)
 
-    def _deliver(self, row: Claimed, held: _Held) -> _Round:
+    def _take_turn(self, row: Claimed, waiting: Waiting) -> _Round:
+        """Tries a row. If it leaves its line, the next row of that line becomes due."""
+        waiting.remove(row)
+        done = self._deliver(row, waiting)
+        if done.error:
+            waiting.add(row._replace(error=_error_text(done.error)))
+        if is_held(row):
+            line = waiting.line(addressed_of(row))
+            if not line or line[0].row.id > row.id:
+                later = map(addressed_of, filter(is_held, self._claimed_before(_NO_ROW_ID, {row.handler}, row.id)))
+                if first := next(itertools.chain(line, (one for one in later if waiting.line(one) is line)), None):
+                    self._table.hold(first.row, first.row.error or HELD, now_ms())
+        return done
+
+    def _deliver(self, row: Claimed, waiting: Waiting) -> _Round:
         try:
-            addressed = self._pinned(addressed_of(row))
+            addressed = self._pinned(addressed_of(row), waiting)
             if addressed and not addressed.request.id:
-                addressed = self._choose(addressed, held)
-            if not addressed or self._waits_in_line(addressed, held):
+                addressed = self._choose(addressed, waiting)
+            if not addressed or self._waits_in_line(addressed, waiting):
                 return _Round(0, None)
             try:
                 BlockingRpc(self._client).run(addressed.deliver)
-            except SignalConflict:
+            except SignalConflict as conflict:
                 flow = self._flow(addressed.request.id)
-                patience_ms = self._memory_ms if flow.has_looped else FIRST_ROUND_MS
-                if flow.has_ended or now_ms() - row.first_claimed_ms >= patience_ms:
+                is_repeat = "equal" in conflict.metadata and not flow.has_looped
+                if not flow.has_ended and now_ms() - row.first_claimed_ms < self._memory_ms:
+                    if not (is_repeat or flow.has_looped or row.error == TAKEN):
+                        logger.warning(_CONFLICT, row.id, addressed.request.id, addressed.request.signal)
+                    self._hold(addressed, flow, waiting, REPEATED if is_repeat else TAKEN)
+                    return _Round(0, None)
+                if not is_repeat:
                     raise
-                self._hold(addressed, flow, held)
-                return _Round(0, None)
         except RaftschedError as error:
             return self._settle([row], {row: error}, {})
         return self._settle([row], {}, {})
 
-    def _pinned(self, addressed: Addressed) -> Addressed | None:
+    def _pinned(self, addressed: Addressed, waiting: Waiting) -> Addressed | None:
         """Returns the row with its `last_job_id`, or None if another relay has finished it meanwhile."""
         if addressed.last_job_id:
             return addressed
         row = addressed.row
-        earlier = self._claimed_before(row.id, {row.handler})
-        if error := self._send_jobs([one for one in earlier if addressed.follows(one, _order_key(one))]).error:
+        earlier = [one for one in waiting.others_before(row) if addressed.follows(one, _order_key(one))]
+        if error := self._send_jobs(earlier).error:
             raise error
-        job_ids = BlockingRpc(self._client).run(partial(find_jobs, row.handler, addressed.lookup))
+        for one in earlier:
+            waiting.remove(one)
+        job_ids = BlockingRpc(self._client).run(partial(find_receivers, row.handler, addressed.lookup))
         return self._pin(addressed, job_ids[-1], self._digest(job_ids[-1]) if job_ids[1:] else "")
 
     def _digest(self, job_id: int) -> str:
@@ -346,7 +381,7 @@ class Relay:
         job = self._table.pin(addressed.row, addressed.pinned_to(job_id, digest))
         return None if job is None else addressed_of(addressed.row._replace(job=job))
 
-    def _choose(self, signal: Addressed, held: _Held) -> Addressed | None:
+    def _choose(self, signal: Addressed, waiting: Waiting) -> Addressed | None:
         """Pins a signal to one of its key's two jobs. Returns None if the row is held or gone.
 
         The newer job cannot begin before the older one ends, so it loses nothing while the choice is open.
@@ -358,11 +393,11 @@ class Relay:
             oldest_id = job_id
         if oldest_id < job_id:
             flow = self._flow(oldest_id)
-            earlier = (one.request.signal for one in self._held_before(row) if has_same_receiver(one.row, row))
+            earlier = (one.request.signal for one in waiting.held_before(row) if has_same_receiver(one.row, row))
             if name in flow.awaited and flow.awaited.isdisjoint(earlier):
                 return self._pin(signal, oldest_id)
             if name in flow.awaited or not is_past(flow, name, self._client):
-                self._hold(signal, flow, held)
+                self._hold(signal, flow, waiting)
                 return None
         if self._digest(job_id) != signal.request.request_id:
             # A send has replaced the arguments, which would have made the job forget the signal.
@@ -370,31 +405,38 @@ class Relay:
             return None
         return self._pin(signal, job_id)
 
-    def _waits_in_line(self, addressed: Addressed, held: _Held) -> bool:
+    def _waits_in_line(self, addressed: Addressed, waiting: Waiting) -> bool:
         """Holds a pinned signal if an earlier one to its job is held, unless the flow needs this one first."""
-        row, job_id, name = addressed.row, addressed.request.id, addressed.request.signal
-        if not is_signal(row):
+        row, name = addressed.row, addressed.request.signal
+        if not (is_signal(row) and (firsts := waiting.firsts_before(addressed))):
             return False
-        if (flow := held.get((job_id, name))) is None:
-            if not (names := {one.request.signal for one in self._held_before(row) if one.last_job_id == job_id}):
-                return False
-            flow = self._flow(job_id)
-            if name in flow.awaited and names.isdisjoint(flow.awaited):
-                return False
-        self._hold(addressed, flow, held)
+        if name in firsts:
+            # The row stays claimed until its turn comes. If a relay dies before it wakes the row, the claim expires.
+            if not is_held(row):
+                self._table.hold(row, HELD, now_ms() + self._claim_ms)
+            waiting.add(row._replace(error=HELD))
+            return True
+        flow = self._flow(addressed.request.id)
+        if name in flow.awaited and flow.awaited.isdisjoint(firsts):
+            return False
+        # A mere repeat holds nothing back from a flow that goes on without looping: it may poll for the later signal.
+        if not flow.has_looped and all(
+            first.error == REPEATED and (flow.awaited or is_past(flow, taken, self._client))
+            for taken, first in firsts.items()
+        ):
+            return False
+        self._hold(addressed, flow, waiting)
         return True
-
-    def _held_before(self, row: Claimed) -> Iterator[Addressed]:
-        return map(addressed_of, filter(is_held, self._claimed_before(row.id, {row.handler})))
 
     def _flow(self, job_id: int) -> Flow:
         return BlockingRpc(self._client).run(partial(read_flow, job_id))
 
-    def _hold(self, signal: Addressed, flow: Flow, held: _Held) -> None:
+    def _hold(self, signal: Addressed, flow: Flow, waiting: Waiting, reason: str = HELD) -> None:
         """Leaves the row for the next poll. A suspended flow may take days, so its rows are tried ever less often."""
-        held[signal.last_job_id, signal.request.signal], time_ms = flow, now_ms()
+        time_ms = now_ms()
         pause_ms = min((time_ms - signal.row.first_claimed_ms) // 100, self._claim_ms) if flow.awaited else 0
-        self._table.hold(signal.row, HELD, time_ms + pause_ms)
+        self._table.hold(signal.row, reason, time_ms + pause_ms)
+        waiting.add(signal.row._replace(error=reason))
 
     def _send_jobs(self, claimed: Sequence[Claimed]) -> _Round:
         """Sends the claimed rows, each after the earlier rows of its job key. Raises the error of an outage."""
@@ -455,7 +497,7 @@ class Relay:
             return _Round(0, None)
         if (error := blocked.get(key)) is None:
             try:
-                BlockingRpc(self._client).run(partial(deliver_deferred, cancel_of(row)))
+                BlockingRpc(self._client).run(partial(deliver_cancel, cancel_of(row)))
             except RaftschedError as refusal:
                 error = refusal
         return self._settle([row], {row: error} if error else {}, blocked)
@@ -474,8 +516,9 @@ class Relay:
             if row.id not in own_ids and (key := _order_key(row)) and row.id < last_ids.get(key, 0):
                 yield row
 
-    def _claimed_before(self, before_id: int, handlers: set[str], *, set_aside: bool = False) -> Iterator[Claimed]:
-        after_id = 0
+    def _claimed_before(
+        self, before_id: int, handlers: set[str], after_id: int = 0, *, set_aside: bool = False
+    ) -> Iterator[Claimed]:
         while page := self._table.claimed_between(after_id, before_id, handlers, ROUND_ROWS, set_aside=set_aside):
             yield from page
             after_id = page[-1].id

@@ -23,15 +23,16 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from google.protobuf.message import DecodeError
 
 from raftsched.client.calls.create_together import ScopedKey
-from raftsched.client.errors import InvalidField
+from raftsched.client.errors import InvalidField, NodeTooOld
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.internal.stored_jobs import stored_message
 from raftsched.client.messages.fields import checked_request_id
-from raftsched.client.tasks.cancels import CancelById, CancelByName, deliver_deferred
+from raftsched.client.tasks.cancels import CancelById, CancelByName
 from raftsched.client.tasks.signals import Lookup, OutgoingSignal, Signal
 from raftsched.inputs import validate
 from raftsched.model import errors as node_errors
 from raftsched.model.limits import JOB_KEY_MAX_LENGTH, NAME_MAX_LENGTH, SIGNAL_MAX_BYTES
+from raftsched.outbox.dead_letters import deliver_cancel
 from raftsched.outbox.table import Claimed, now_ms, row_request_id
 from raftsched.v1 import child_pb2, job_pb2
 
@@ -58,12 +59,20 @@ class Addressed(NamedTuple):
         return self.request.id or self.request.execution_id
 
     async def deliver(self, client: "Client") -> None:
-        """Sends a pinned row."""
-        if is_signal(self.row):
-            self.request.ClearField("execution_id")
-            await ClientRpc(client).signal(self.request, self.row.request_id)
-        else:
-            await deliver_deferred(CancelById(self.row.handler, self.request.id), client)
+        """Sends a pinned row. A signal whose name is taken raises SignalConflict, also for an equal value."""
+        if not is_signal(self.row):
+            await deliver_cancel(CancelById(self.row.handler, self.request.id), client)
+            return
+        rpc, request = ClientRpc(client), child_pb2.SignalJobRequest()
+        request.CopyFrom(self.request)
+        request.ClearField("execution_id")
+        request.request_id, request.distinct = self.row.request_id, True
+        try:
+            await rpc.mutate(lambda stubs: stubs.children.SignalJob, request)
+        except NodeTooOld:
+            # No flow of that cluster can continue as new, so an equal value is only a repeat.
+            request.distinct = False
+            await rpc.signal(request, self.row.request_id)
 
     def pinned_to(self, job_id: int, digest: str) -> bytes:
         """Returns the pinned row's `job`. A `digest` leaves the choice open. Protobuf merges appended fields."""

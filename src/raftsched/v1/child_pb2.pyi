@@ -254,7 +254,7 @@ class Child(_message.Message):
     def __init__(self, key: _Optional[str] = ..., position: _Optional[int] = ..., job_id: _Optional[int] = ..., handler: _Optional[str] = ..., state: _Optional[_Union[_job_pb2.JobState, str]] = ..., execution_id: _Optional[int] = ..., result: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., error: _Optional[str] = ..., error_class: _Optional[str] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., fire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., handled: bool = ..., journal: _Optional[_Union[_execution_pb2.JournalSummary, _Mapping]] = ...) -> None: ...
 
 class SignalJobRequest(_message.Message):
-    __slots__ = ("id", "name", "execution_id", "signal", "value", "encoding", "request_id")
+    __slots__ = ("id", "name", "execution_id", "signal", "value", "encoding", "request_id", "distinct")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
@@ -262,6 +262,7 @@ class SignalJobRequest(_message.Message):
     VALUE_FIELD_NUMBER: _ClassVar[int]
     ENCODING_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    DISTINCT_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: _job_pb2.JobName
     execution_id: int
@@ -269,7 +270,8 @@ class SignalJobRequest(_message.Message):
     value: bytes
     encoding: _execution_pb2.ResultEncoding
     request_id: str
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[_Union[_job_pb2.JobName, _Mapping]] = ..., execution_id: _Optional[int] = ..., signal: _Optional[str] = ..., value: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., request_id: _Optional[str] = ...) -> None: ...
+    distinct: bool
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[_Union[_job_pb2.JobName, _Mapping]] = ..., execution_id: _Optional[int] = ..., signal: _Optional[str] = ..., value: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., request_id: _Optional[str] = ..., distinct: bool = ...) -> None: ...
 
 class SignalJobResponse(_message.Message):
     __slots__ = ("job_id", "existed", "index")

@@ -59,6 +59,7 @@ COMMENTS = {
     'raftsched.v1.SignalJobRequest.signal': '1–200 characters. A job, or an execution of a recurring job, takes up to 100 signals.',
     'raftsched.v1.SignalJobRequest.value': 'Up to 64 KiB.',
     'raftsched.v1.SignalJobRequest.request_id': 'Keeps a late copy of the call from signalling a later run, or the next job of that name.',
+    'raftsched.v1.SignalJobRequest.distinct': 'Makes the call an event of its own: if the name is taken, it fails with SIGNAL_CONFLICT even for an equal value, and the error then has the metadata `equal`. A repeat with the same request_id still succeeds.',
     'raftsched.v1.SignalJobResponse.existed': 'True if the signal had this value already.',
     'raftsched.v1.JournalEntryType': 'The call of a handler that a journal entry records.',
     'raftsched.v1.JournalEntryType.JOURNAL_ENTRY_TYPE_CANCEL': 'The handler has cancelled the children of a spawn.',

@@ -7,7 +7,16 @@ from unittest import mock
 import pytest
 from sqlalchemy.orm import Session
 
-from raftsched.client import App, InvalidField, JobState, PermissionDenied, Role, SyncClient, current_context
+from raftsched.client import (
+    App,
+    InvalidField,
+    JobState,
+    PermanentError,
+    PermissionDenied,
+    Role,
+    SyncClient,
+    current_context,
+)
 from raftsched.outbox import Backlog
 from raftsched.outbox.relay import ROUND_ROWS
 from raftsched.outbox.table import now_ms
@@ -49,6 +58,21 @@ def parcel(number: int) -> None:
     current_context().wait(signal="shipped")
 
 
+@app.task
+def poller() -> None:
+    current_context().wait(signal="go")
+    current_context().sleep(60)
+    current_context().wait(signal="stop", timeout=0)
+    answers.append((0, "stopped"))
+
+
+@app.task
+def fragile() -> None:
+    if (0, "broken") in answers:
+        raise PermanentError("bad deploy")
+    answers.append((0, current_context().wait(signal="ok")))
+
+
 def order(number, address, **settings):
     return checkout.using(job_name=address.get("job"), key=address.get("key"), **settings).prepare(number)
 
@@ -65,6 +89,16 @@ class RoleCases(WithDatabase):
         with SyncClient(token=cluster.tokens.editor) as client, later(minutes=1):
             assert outbox.relay(self.engine, client).hand_over() == 6
         assert [job.state for job in cluster.jobs()] == [JobState.CANCELLED] * 2
+
+    def test_a_relay_of_one_queue_may_cancel_a_key_without_a_job(self):
+        cluster = self.enterContext(ClusterWithRoles(app))
+        for role in (Role.APPLICATION, Role.EDITOR):
+            token = cluster.client.create_token(
+                f"{role.name.lower()}-2", role, namespace="default", queues=["default"]
+            ).token
+            self.write(order(1, KEYED, delay=60), *[checkout.prepare_cancel(**KEYED)] * 2)
+            with SyncClient(token=token) as client:
+                assert outbox.relay(self.engine, client).hand_over() == 3
 
 
 class SignalCases(WithDatabase):
@@ -189,13 +223,81 @@ class SignalCases(WithDatabase):
         self.clock_ms += 10_000
         assert self.poll(1) == [(0, "a"), (1, "ask"), (2, "b")]
 
-    def test_a_conflict_with_a_flow_that_does_not_loop_is_set_aside_after_a_minute(self):
+    def test_a_loop_gets_each_of_several_equal_signals(self):
+        items = (cart.prepare_signal("item", value, **KEYED) for value in (10, 10, 10, 5))
+        self.write(cart.using(**KEYED).prepare(0), *items, cart.prepare_signal("close", 0, **KEYED))
+        assert self.poll() == [*enumerate((10, 10, 10, 5, 0))]
+        assert self.relay().backlog() == Backlog(0, None, 0)
+
+    def test_an_equal_repeat_to_a_flow_that_does_not_loop_delays_nothing_and_is_dropped(self):
+        signal = partial(poller.prepare_signal, **KEYED)
+        self.write(poller.using(**KEYED).prepare(), *[signal("go")] * 3, signal("stop"))
+        with self.assertNoLogs("raftsched", "WARNING"):
+            self.poll(2)
+            self.cluster.advance(61)
+            assert self.answers() == [(0, "stopped")]
+
+    def test_a_loop_whose_first_round_is_long_gets_its_signals_in_order(self):
+        self.write(inbox.using(**KEYED).prepare(0), *(inbox.prepare_signal("mail", one, **KEYED) for one in "abc"))
+        self.relay().hand_over()
+        self.clock_ms += 3_600_000
+        self.write(inbox.prepare_signal("mail", "d", **KEYED))
+        assert self.poll() == [*enumerate("abcd")]
+
+    def test_a_conflict_with_a_flow_that_does_not_loop_is_logged_once_and_set_aside_after_memory(self):
         signal = partial(parcel.prepare_signal, **KEYED)
         self.write(parcel.using(**KEYED).prepare(1), signal("verdict", "y"), signal("verdict", "n"), signal("packed"))
-        assert self.poll() == [(1, "y")]
-        with self.assertLogs("raftsched", "ERROR"), later(seconds=61):
+        with self.assertLogs("raftsched.outbox", "WARNING") as logs:
+            assert self.poll() == [(1, "y")]
+        assert len(logs.records) == 1
+        with self.assertLogs("raftsched", "ERROR"), later(days=7):
             self.relay().hand_over()
         assert [row.error.partition(":")[0] for row in self.relay().set_aside()] == ["SignalConflict"]
+
+    def test_a_poll_leaves_the_rows_behind_the_first_of_a_line_alone(self):
+        mails = (inbox.prepare_signal("mail", number, **KEYED) for number in range(40))
+        self.write(inbox.using(**KEYED).prepare(0), *mails)
+        relay = outbox.relay(self.engine, app.client, claim=600)
+        with mock.patch.object(relay._table, "claimed_between", wraps=relay._table.claimed_between) as scan:
+            relay.hand_over()
+        assert scan.call_count < 20
+        for _ in range(3):
+            self.cluster.run_until_idle()
+            claimed = relay._claim()
+            assert (len(claimed), relay._send(claimed).registered) == (1, 1)
+
+    def test_a_cancel_of_a_dead_letter_is_set_aside_and_works_after_the_replay(self):
+        self.make_dead_letters()
+        self.write(fragile.prepare_cancel(**NAMED), fragile.prepare_cancel(**KEYED))
+        with self.assertLogs("raftsched", "ERROR"):
+            self.relay().hand_over()
+        rows = self.relay().set_aside()
+        assert ["Discard the dead letter" in row.error for row in rows] == [True, True]
+        self.replay()
+        for row in rows:
+            self.relay().retry(row.id)
+        assert (self.answers(), self.states()) == ([], [JobState.CANCELLED] * 2)
+
+    def test_a_dead_letter_keeps_a_signal_for_its_replay(self):
+        self.make_dead_letters()
+        self.write(fragile.prepare_signal("ok", "a", **NAMED), fragile.prepare_signal("ok", "b", **KEYED))
+        assert not self.answers()
+        self.replay()
+        assert self.answers() == [(0, "a"), (0, "b")]
+
+    def make_dead_letters(self):
+        self.write(fragile.using(job_name="order").prepare(), fragile.using(**KEYED).prepare())
+        self.relay().hand_over()
+        answers.append((0, "broken"))
+        with self.assertLogs("raftsched"):
+            for _ in range(3):
+                with contextlib.suppress(PermanentError):
+                    self.cluster.run_until_idle()
+        answers.clear()
+        assert self.states() == [JobState.DEAD_LETTER] * 2
+
+    def replay(self):
+        app.client.replay([one.execution.id for one in app.client.dead_letters()])
 
     def test_a_cancel_does_not_wait_behind_a_conflict(self):
         for address in (NAMED, KEYED):

@@ -183,6 +183,7 @@ def signal_command(request: child_pb2.SignalJobRequest) -> command_pb2.Command:
     signal = command_pb2.SignalJob(
         execution=request.execution_id, signal=request.signal, value=request.value, encoding=request.encoding
     )
+    signal.distinct = request.distinct
     return command_pb2.Command(signal_job=signal)
 
 

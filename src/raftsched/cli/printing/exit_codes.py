@@ -68,6 +68,7 @@ _EXIT_CODES_BY_REASON = {
     "CANNOT_LEAD": CONFLICT,
 }
 
+_FINISHED = "if it is a dead letter, a replay would run it again; to prevent that: raftsched dead-letter discard ID"
 _ADVICE = {
     "FIELD_NOT_IMPLEMENTED": "leave that option out",
     "JOB_NOT_FOUND": "see the ids with: raftsched job list",
@@ -77,8 +78,8 @@ _ADVICE = {
     "IDEMPOTENCY_CONFLICT": "use a new --request-id, or leave it out",
     "JOB_RUNNING": "pause a recurring job so that no new run starts (raftsched job pause JOB), wait until the running "
     "execution has ended (raftsched job history JOB) or stop it (raftsched execution cancel ID), then cancel again",
-    "JOB_FINISHED": "no action is needed; it will not run again",
-    "EXECUTION_FINISHED": "no action is needed; it will not run again",
+    "JOB_FINISHED": _FINISHED,
+    "EXECUTION_FINISHED": _FINISHED,
     "JOB_STATE_FORBIDS": "see the job's state with: raftsched job get JOB",
     "ETAG_MISMATCH": "see the changes with: raftsched job get JOB, then try again with the new --etag",
     "OVERLAP_REFUSED": "wait until the run in progress has ended (raftsched job history JOB), or use --ignore-overlap",

@@ -100,13 +100,15 @@ class CancelByName:
 Cancel = CancelByKey | CancelById | CancelByName
 
 
-async def deliver_deferred(cancel: CancelByKey | CancelById, client: "Client") -> None:
-    """Delivers a cancel whose caller has gone on. A job may always finish first, so that is only logged."""
+async def deliver_deferred(cancel: CancelByKey | CancelById, client: "Client") -> bool:
+    """Delivers a cancel whose caller has gone on. If its job has finished first, it logs that and returns False."""
     try:
         await cancel.deliver(client)
     except JobFinished:
         assert isinstance(cancel, CancelById)
         logger.warning(_TOO_LATE, cancel.handler, cancel.job_id)
+        return False
+    return True
 
 
 class OutgoingCancel:

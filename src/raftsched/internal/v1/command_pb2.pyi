@@ -1754,15 +1754,17 @@ class CancelChildren(_message.Message):
     def __init__(self, execution: _Optional[int] = ..., token: _Optional[int] = ..., spawn: _Optional[int] = ...) -> None: ...
 
 class SignalJob(_message.Message):
-    __slots__ = ("job", "execution", "signal", "value", "encoding")
+    __slots__ = ("job", "execution", "signal", "value", "encoding", "distinct")
     JOB_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_FIELD_NUMBER: _ClassVar[int]
     SIGNAL_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     ENCODING_FIELD_NUMBER: _ClassVar[int]
+    DISTINCT_FIELD_NUMBER: _ClassVar[int]
     job: int
     execution: int
     signal: str
     value: bytes
     encoding: int
-    def __init__(self, job: _Optional[int] = ..., execution: _Optional[int] = ..., signal: _Optional[str] = ..., value: _Optional[bytes] = ..., encoding: _Optional[int] = ...) -> None: ...
+    distinct: bool
+    def __init__(self, job: _Optional[int] = ..., execution: _Optional[int] = ..., signal: _Optional[str] = ..., value: _Optional[bytes] = ..., encoding: _Optional[int] = ..., distinct: bool = ...) -> None: ...

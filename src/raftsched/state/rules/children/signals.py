@@ -60,7 +60,7 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
     )
     seen = signal_rows.find(writer, job, family, command.signal)
     if seen and not (seen.is_shared and _can_run(context, job, job_row, execution)):
-        if signal_rows.value_at(writer, seen.key) != value:
+        if (command.distinct and context.level >= levels.ROUNDS) or signal_rows.value_at(writer, seen.key) != value:
             run = {"execution_id": str(execution)} if is_triggered else {}
             raise SignalConflict(field="signal", signal=command.signal, **run)
         _keep_for_next_round(context, execution, command.signal)
