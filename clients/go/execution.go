@@ -58,6 +58,8 @@ type Execution struct {
 	running runningContext
 	// hasEntries means that earlier runs have written to the journal.
 	hasEntries bool
+	// hasCleanup means that this run or an earlier one has named a cleanup.
+	hasCleanup atomic.Bool
 	// round counts the flow's earlier rounds.
 	round uint64
 	// isDetailed is LeaseBatch.has_detailed_journals.

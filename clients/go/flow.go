@@ -58,6 +58,8 @@ type flow struct {
 	// working counts the steps between their claims and their completions, and workingBeforeDrain those of them that
 	// began before the worker's drain.
 	working, workingBeforeDrain int
+	// stopping is the cause of a cancel that has come during those steps. The handler's context ends after them (J21).
+	stopping error
 	// pausing is the step that is between two tries, and whose sleep may suspend the execution. No call begins meanwhile.
 	pausing *call
 	// steps holds the steps in progress. performing has the keys of those whose functions run, by their goroutines' ids.
@@ -167,7 +169,7 @@ func (e *Execution) stoppedBy() error {
 	if deadline, bounded := e.ctx.Deadline(); bounded && !time.Now().Before(deadline) {
 		<-e.ctx.Done()
 	}
-	return context.Cause(e.ctx)
+	return cmp.Or(e.heldStop(), context.Cause(e.ctx))
 }
 
 // Journal yields an execution's steps, spawns, waits, cancels, cleanups and patches in order, with their outcomes. An
@@ -442,6 +444,7 @@ func EndEarly[T any](e *Execution, result T) T {
 // conclude checks what the handler and its middleware have returned, and returns the error to report.
 func (f *flow) conclude(err error) error {
 	close(f.returned)
+	f.finishBeforeCleanup()
 	if cause := f.e.stoppedBy(); f.e.endedBy() != nil || cause != nil && cause != ErrCancelled {
 		return err
 	}

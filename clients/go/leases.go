@@ -145,6 +145,9 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 			isDetailed:   message.HasDetailedJournals,
 			retry:        kind.Retry,
 		}}
+		if slices.Contains(message.WithCleanups, id) {
+			l.hasCleanup.Store(true)
+		}
 		// Without a claim, the snooze for an unknown handler uses up no attempt.
 		if kind.AtMostOnceGraceMs > 0 && s.handlers[l.Handler] != nil {
 			l.grace, l.claiming = time.Duration(kind.AtMostOnceGraceMs)*time.Millisecond, true
@@ -222,7 +225,7 @@ func (s *session) abandon(l *lease, cause error) bool {
 	}
 	l.ended = true
 	if l.stop != nil {
-		l.stop(cause)
+		l.stopAfterTries(cause)
 		s.overstaying[l] = uptime()
 		s.queueProgress(l)
 		s.queueOutput(l)
@@ -323,12 +326,14 @@ func (s *session) onCancel(st *stream, message *pb.CancelExecution) {
 	case message.Question != 0:
 	case requested:
 		l.cancelled = true
-		l.stop(ErrCancelled)
+		l.stopAfterTries(ErrCancelled)
 	case message.Reason == pb.CancelReason_CANCEL_REASON_RUN_TIMEOUT:
 		if s.abandon(l, ErrRunTimeout) {
 			l.awaited = message.AwaitsStop
 			s.noteFailure(l, ErrRunTimeout)
 		}
+	case message.Reason == pb.CancelReason_CANCEL_REASON_LEASE_LOST && l.heldStop() != nil:
+		// A cancel ends a flow's lease, so the node answers a later Started message with this reason.
 	default:
 		cause := ErrLeaseLost
 		if message.Reason == pb.CancelReason_CANCEL_REASON_REPLACED {

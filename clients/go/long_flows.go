@@ -2,10 +2,17 @@ package raftsched
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"time"
+
+	"google.golang.org/grpc/codes"
 
 	pb "raftsched/raftschedv1"
 )
+
+// The cluster waits ten minutes for a stopped handler, and then starts the cleanups anyway.
+const longestFinish = 570 * time.Second
 
 // nextRound stands for the call of ContinueAsNew, which is a wait without an entry.
 var nextRound = callID{entryType: waitEntry, name: "the next round"}
@@ -16,6 +23,8 @@ var nextRound = callID{entryType: waitEntry, name: "the next round"}
 // Name a cleanup before the step that it undoes, since a cancel may come during that step:
 //
 //	err := e.OnCancel(ctx, "refund", Refund.Spec(order))
+//
+// From then on, a cancel ends the handler's context only after the steps in progress, or after 570 s.
 //
 // Like a wait, the call must not overlap with another. It is sent even if ctx has ended. Any error ends the run, so that
 // no step follows without its cleanup.
@@ -29,6 +38,7 @@ func (e *Execution) OnCancel(ctx context.Context, name string, cleanup JobSpec) 
 		if request.Cleanup, err = childJob(cleanup); err != nil {
 			return f.end(Permanent(fmt.Errorf("%s: %w", id, err)))
 		}
+		e.hasCleanup.Store(true)
 	}
 	err = e.inFlow(id, func(c *call) error {
 		if !isSettled(c.entry) {
@@ -44,6 +54,47 @@ func (e *Execution) OnCancel(ctx context.Context, name string, cleanup JobSpec) 
 		return f.end(err)
 	}
 	return nil
+}
+
+// stopAfterTries ends the handler's context. If a cleanup will follow, it does so only after the tries in progress, since
+// a try that is cut off may take effect after its cleanup (J21).
+func (e *Execution) stopAfterTries(cause error) {
+	f := e.flow.Load()
+	if f == nil || !e.hasCleanup.Load() || cause != ErrCancelled && cause != ErrReplaced {
+		e.stop(cause)
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.working == 0 {
+		e.stop(cause)
+	} else if f.stopping == nil && e.ctx.Err() == nil {
+		f.stopping = cause
+		limit := time.AfterFunc(longestFinish, func() { e.stop(cause) })
+		context.AfterFunc(e.ctx, func() { limit.Stop() })
+	}
+}
+
+// heldStop returns the cause for which stopAfterTries has let tries finish, or nil.
+func (e *Execution) heldStop() (cause error) {
+	if f := e.flow.Load(); f != nil {
+		f.locked(func() { cause = f.stopping })
+	}
+	return cause
+}
+
+// finishBeforeCleanup waits for the tries in progress, if the run is cancelled and has a cleanup. The cluster's refusal
+// of a call may be the first sign of the cancel.
+func (f *flow) finishBeforeCleanup() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.working == 0 || !f.e.hasCleanup.Load() || isInside((*call).perform) {
+		return
+	}
+	var refusal *Error
+	if f.stopping != nil || errors.As(f.ended, &refusal) && refusal.Code == codes.FailedPrecondition {
+		f.awaitWorking()
+	}
 }
 
 // ContinueAsNew ends the flow's current round. The handler starts again with the payload of next, which must be a job

@@ -67,6 +67,10 @@ func runStep[T any](ctx context.Context, e *Execution, name string, policy *step
 		}
 		return nil
 	})
+	if err != nil {
+		// At this error, an errgroup would cancel the other steps.
+		e.ensureFlow().finishBeforeCleanup()
+	}
 	return result, err
 }
 
@@ -233,7 +237,12 @@ func (f *flow) admitStep() (release func(), err error) {
 	f.working++
 	f.workingBeforeDrain += beforeDrain
 	return func() {
-		f.locked(func() { f.working--; f.workingBeforeDrain -= beforeDrain })
+		f.locked(func() {
+			f.workingBeforeDrain -= beforeDrain
+			if f.working--; f.working == 0 && f.stopping != nil {
+				f.e.stop(f.stopping)
+			}
+		})
 		f.changed.Broadcast()
 	}, nil
 }
@@ -244,12 +253,17 @@ func (e *Execution) mayStartAgain() bool { return e.grace == 0 && e.looseSend.Lo
 // handOver ends the run once no step is working, since an earlier error could make the handler cancel those steps. The
 // caller holds the lock.
 func (f *flow) handOver() {
+	f.awaitWorking()
+	f.endLocked(errReleased)
+}
+
+// awaitWorking waits until no step is working, or the handler's context has ended. The caller holds the lock.
+func (f *flow) awaitWorking() {
 	stop := context.AfterFunc(f.e.ctx, func() { f.locked(f.changed.Broadcast) })
 	defer stop()
 	for f.working > 0 && f.e.ctx.Err() == nil {
 		f.changed.Wait()
 	}
-	f.endLocked(errReleased)
 }
 
 // isInside reports whether one of these functions is on this goroutine's stack.

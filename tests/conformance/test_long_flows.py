@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from raftsched.client import Client
+from raftsched.client import Client, RetryPolicy
 from tests.cluster.harness import Cluster
 from tests.conformance.call_counts import calls_so_far
 from tests.conformance.flows.directed import Flow, World, held
@@ -21,6 +21,7 @@ from tests.conformance.flows.scripts import (
     step,
     wait,
 )
+from tests.conformance.programs.flows import HANDLER
 from tests.conformance.rules import rule
 from tests.waiting import DEADLINE_S, eventually
 
@@ -96,6 +97,65 @@ async def test_cleanups_follow_the_step_in_progress(world: World, interpreter: l
         await after.has_asked("undo")
         assert await flow.journal() == ["before DONE", "charge DONE", "after DONE", "raftsched.cleanup DONE"]
         assert flow.asked == ["charge"]
+
+
+async def outlast_a_started_report(world: World) -> None:
+    """Returns when the worker has reported its running handlers as started, and has got the node's orders."""
+    other = await world.start(ask("slow"), step("last"), **held("slow"))
+
+    async def is_running() -> bool:
+        execution = await other.execution()
+        return execution is not None and execution.state == "RUNNING"
+
+    await eventually(is_running, "a Started report", every_s=0.05)
+    await other.answer_together(slow="slow")
+    await other.notes()
+
+
+@rule("J21", "J5")
+@pytest.mark.parametrize("how", ["cancel", "replace"])
+@pytest.mark.parametrize("shape", ["heeding step", "watching handler", "pausing sibling", "earlier round"])
+async def test_a_stop_cuts_off_no_step_before_its_cleanup(
+    world: World, interpreter: list[str], shape: str, how: str
+) -> None:
+    refund, heeding = world.define(ask("undo")), CHARGE | {"heeds": True}
+    named = on_cancel("refund", refund.name)
+    script = {
+        "heeding step": [named, heeding],
+        "watching handler": [named, block("watch", CHARGE)],
+        "pausing sibling": [named, block("race", heeding, retried("reserve", 1_000, ms=100))],
+        "earlier round": [heeding],
+    }[shape]
+    flow = world.define(*script, step("ship"), reserve=["down"] * 1_000, **held("charge"))
+    first = world.define(named, continue_as(flow.name)) if shape == "earlier round" else flow
+    options = {"queue": world.queue, "key": world.queue, "retry": RetryPolicy(max_attempts=1)}
+    async with world.worker(interpreter):
+        await world.client.create(HANDLER, payload=first.name, **options)
+        await flow.has_asked("charge")
+        execution = await flow.execution()
+        if how == "cancel":
+            await cancel(flow)
+        else:
+            await world.client.create(HANDLER, payload=world.define().name, if_running="replace", **options)
+        await outlast_a_started_report(world)
+        assert refund.asked == []
+        await flow.answer_together(charge="charged")
+        await refund.has_asked("undo")
+        outcomes = {entry.name: entry.outcome async for entry in world.client.journal(execution.id)}
+        assert (outcomes["charge"], "ship" in flow.asked) == ("DONE", False)
+
+
+@rule("J21")
+async def test_a_cancel_cuts_off_the_step_of_a_flow_without_a_cleanup(world: World, interpreter: list[str]) -> None:
+    async with world.worker(interpreter):
+        flow = await world.start(CHARGE | {"heeds": True}, **held("charge"), retry=RetryPolicy(max_attempts=1))
+        await flow.has_asked("charge")
+        await cancel(flow)
+
+        async def has_ended() -> bool:
+            return (await flow.execution()).state == "CANCELLED"
+
+        await eventually(has_ended, "the handler's end", every_s=0.05)
 
 
 @rule("J21", "J6")

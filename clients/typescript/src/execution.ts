@@ -331,7 +331,8 @@ export class Execution {
   /**
    * Names a job that starts as a child if the execution is cancelled, once the handler and the other children have
    * stopped. Another job under the same name replaces it, and `null` withdraws it. Name a cleanup before the step that
-   * it undoes, since a cancel may come during that step.
+   * it undoes, since a cancel may come during that step. From then on, a cancel aborts `signal` only after the steps
+   * in progress, or after 570 s.
    *
    * Like a wait, the call must not overlap with another. Any error ends the run, so that no step follows without its
    * cleanup.

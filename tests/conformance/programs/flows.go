@@ -35,6 +35,7 @@ type action struct {
 	Body, Otherwise         []action
 	Ms, Tries               int
 	Fast, Allow, Any, Until bool
+	Heeds                   bool
 }
 
 func (a action) duration() time.Duration { return time.Duration(a.Ms) * time.Millisecond }
@@ -81,11 +82,19 @@ func interpret(ctx context.Context, e *raftsched.Execution, flow string) ([]stri
 	return r.notes, err
 }
 
-func (r *run) answer(id string) (string, error) {
+func (r *run) answer(id string) (string, error) { return r.answerUnless(nil, id) }
+
+func (r *run) answerUnless(stopped <-chan struct{}, id string) (string, error) {
 	number, answered := fmt.Sprint(questions.Add(1)), make(chan string, 1)
 	waiting.Store(number, answered)
 	fmt.Println(number, r.flow, id, r.e.JobID, r.e.ID, r.e.IdempotencyKey())
-	answer, awaitsDrain := strings.CutPrefix(<-answered, "drain ")
+	var answer string
+	select {
+	case answer = <-answered:
+	case <-stopped:
+		return "", context.Canceled
+	}
+	answer, awaitsDrain := strings.CutPrefix(answer, "drain ")
 	if awaitsDrain {
 		<-r.e.Draining()
 	}
@@ -187,6 +196,14 @@ func (r *run) act(ctx context.Context, a action) (err error) {
 			return err
 		}
 		return r.branch(ctx, a, applies)
+	case "watch":
+		ended := make(chan error, 1)
+		go func() { ended <- (&run{e: r.e, flow: r.flow}).run(ctx, a.Body) }()
+		select {
+		case err = <-ended:
+		case <-ctx.Done():
+			err = ctx.Err()
+		}
 	case "parallel":
 		return r.inParallel(ctx, a.Body)
 	case "collect":
@@ -223,6 +240,9 @@ func (r *run) step(ctx context.Context, a action) (string, error) {
 	work := func() (string, error) {
 		if err := (&run{e: r.e, flow: r.flow}).run(ctx, a.Body); err != nil {
 			return "", err
+		}
+		if a.Heeds {
+			return r.answerUnless(ctx.Done(), a.ID)
 		}
 		return r.answer(a.ID)
 	}

@@ -29,6 +29,7 @@ interface Action {
   fast?: boolean;
   allow?: boolean;
   any?: boolean;
+  heeds?: boolean;
 }
 
 class Declined extends Error {
@@ -83,7 +84,8 @@ class Run {
       case "ask":
         return this.#note(await this.answer(id));
       case "step": {
-        const work = () => new Run(this.flow, execution).run(body).then(() => this.answer(id));
+        const ask = () => (action.heeds ? this.#unlessAborted(this.answer(id)) : this.answer(id));
+        const work = () => new Run(this.flow, execution).run(body).then(ask);
         const policy = action.tries ? { maxAttempts: action.tries, backoffMs: ms } : {};
         return this.#note(await execution.step(name, work, { errors: [Declined], ...policy }));
       }
@@ -129,6 +131,8 @@ class Run {
         return this.run(this.#notes.at(-1) === name ? body : otherwise);
       case "patch":
         return this.run((await execution.patched(name)) ? body : otherwise);
+      case "watch":
+        return this.#unlessAborted(this.run(body));
       case "collect":
         return Promise.all(body.map((one) => this.#act(one)));
       case "race":
@@ -140,6 +144,11 @@ class Run {
           this.#note(...outcome.value);
         }
     }
+  }
+
+  #unlessAborted<T>(work: Promise<T>): Promise<T> {
+    const { signal } = this.execution;
+    return Promise.race([work, once(signal, "abort").then(() => Promise.reject(signal.reason))]);
   }
 
   async #wait({ names, ms: timeoutMs, fast, allow }: Action): Promise<void> {

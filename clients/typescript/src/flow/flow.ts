@@ -138,6 +138,7 @@ export class Flow {
     return this.#alone("onCancel", async () => {
       checkName("cleanup", name);
       const cleanup = describe && encoded(describe());
+      if (cleanup) run.settings.onCleanup?.();
       const identity = identityOf({ type: Type.CLEANUP, name });
       const repeat = this.#repeats.get(identity) ?? 0;
       this.#repeats.set(identity, repeat + 1);

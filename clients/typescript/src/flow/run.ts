@@ -51,6 +51,8 @@ export interface RunSettings {
   onCall?(): void;
   /** Is told of each call at which the cluster resets the execution's attempts. */
   onAttemptsReset?(): void;
+  /** Is told of each call that names a cleanup. */
+  onCleanup?(): void;
   /** Is told of each failed try of a step that the handler does not see. */
   onRetry(text: string, failure: FailureReport): void;
 }

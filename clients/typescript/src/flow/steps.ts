@@ -69,7 +69,9 @@ export class Steps {
   /** The steps that the handler has called, until they have ended. */
   readonly called = new Pending();
   /** The tries that were allowed to begin, until their outcomes are stored. */
-  readonly #begun = new Pending();
+  readonly begun = new Pending();
+  /** Set if a cancel lets those tries finish (rule J21). It resolves when the handler's signal aborts. */
+  finishing?: Promise<unknown>;
   /**
    * The step that is recording a pause and checking its sleep, or passing those of earlier runs. Other steps wait for
    * it, because the sleep may suspend the run, and because they come after its entries in the journal.
@@ -179,6 +181,8 @@ export class Steps {
       result = await calling;
     } catch (error) {
       if (!run.ended) this.#onErrorHandedOver();
+      // At this error, the handler might abort its other steps.
+      if (this.finishing) await this.finishing;
       throw error;
     } finally {
       this.#isReacting = this.#mayHaveCompensated;
@@ -335,10 +339,10 @@ export class Steps {
     // The handler has ended while the sleep before this try was being checked.
     if (run.closed && step.lastError && !step.givesUp) throw lateCall();
     if (!run.isHandingOver) {
-      const outcome = await this.#begun.add(this.#perform(step, entry));
+      const outcome = await this.begun.add(this.#perform(step, entry));
       if (outcome !== "handing over") return outcome;
     }
-    await this.#begun.ended();
+    await this.begun.ended();
     throw run.end(new Shutdown());
   }
 

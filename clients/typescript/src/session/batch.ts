@@ -39,6 +39,7 @@ export class Batch {
     | "progress"
     | "journalEntries"
     | "rounds"
+    | "withCleanups"
     | "allowsLargeSteps"
     | "hasDetailedJournals"
   >;

@@ -15,6 +15,8 @@ export interface Lease extends Outcome {
   ended: boolean;
   /** When the handler was stopped, by `nowMs`, or 0. A lease that is stopped and not ended is cleaning up at shutdown. */
   stoppedMs: number;
+  /** Whether a caller has asked for the handler to stop. */
+  isCancelled: boolean;
   /** Whether the lease has ended, and the cluster waits for its handler to end (rule W48). It counts as held. */
   isAwaited?: boolean;
   /** Whether an awaited handler has ended. */

@@ -142,6 +142,8 @@ export class LeaseStates {
   readonly #stopReasons: Uint8Array;
   /** 1 if the cluster has reset the execution's attempts during the run. */
   readonly #resets: Uint8Array;
+  /** 1 if the run is a flow's, and a cleanup would follow its cancel. */
+  readonly #cleanups: Uint8Array;
   readonly #results: Uint8Array;
   /** Failures as JSON, and for each FAILED lease the start and the end of its own. */
   readonly #failures: Buffer;
@@ -151,7 +153,7 @@ export class LeaseStates {
 
   constructor(
     size: number,
-    readonly memory = new SharedArrayBuffer(size * (31 + RESULT_BYTES + FAILURE_BYTES)),
+    readonly memory = new SharedArrayBuffer(size * (32 + RESULT_BYTES + FAILURE_BYTES)),
   ) {
     this.startedMs = new Float64Array(memory, 0, size);
     this.endedMs = new Float64Array(memory, 8 * size, size);
@@ -160,12 +162,21 @@ export class LeaseStates {
     this.#states = new Uint8Array(memory, 28 * size, size);
     this.#stopReasons = new Uint8Array(memory, 29 * size, size);
     this.#resets = new Uint8Array(memory, 30 * size, size);
-    this.#results = new Uint8Array(memory, 31 * size, RESULT_BYTES * size);
-    this.#failures = Buffer.from(memory, (31 + RESULT_BYTES) * size);
+    this.#cleanups = new Uint8Array(memory, 31 * size, size);
+    this.#results = new Uint8Array(memory, 32 * size, RESULT_BYTES * size);
+    this.#failures = Buffer.from(memory, (32 + RESULT_BYTES) * size);
   }
 
   get(index: number): State {
     return Atomics.load(this.#states, index);
+  }
+
+  noteCleanup(index: number): void {
+    Atomics.store(this.#cleanups, index, 1);
+  }
+
+  hasCleanup(index: number): boolean {
+    return !!Atomics.load(this.#cleanups, index);
   }
 
   /** Changes the state if it is `from`, and returns whether it was. */

@@ -1,6 +1,6 @@
 /** One running handler, as the handler thread sees it. */
 
-import { setMaxListeners } from "node:events";
+import { once, setMaxListeners } from "node:events";
 import { type AttemptState, type Backend, Execution } from "../execution.js";
 import { ExecutionStopped, Shutdown, type StopReason } from "../failures.js";
 import { Flow } from "../flow/flow.js";
@@ -10,6 +10,9 @@ import type { OutputBuffer } from "../session/output-buffer.js";
 import type { LeaseStates } from "../session/shared.js";
 import type { Handlers } from "./handlers.js";
 import { OutputWriter } from "./output-writer.js";
+
+/** The cluster waits ten minutes for a stopped handler, and then starts the cleanups anyway. */
+const LONGEST_FINISH_MS = 570_000;
 
 /** A batch that has reached the handler thread. `next` is the index of the first lease that it has not tried to begin. */
 export interface Arrival {
@@ -33,7 +36,7 @@ export class Attempt implements AttemptState {
   readonly states: LeaseStates;
   /** Whether earlier runs have written to the journal. */
   readonly hasEntries: boolean;
-  readonly #hasDetailedJournals: boolean;
+  readonly #header: Batch["header"];
   progress?: ProgressReport;
   flow?: Flow;
   /** Has the output from its first text on. The runner sets it, and reuses it after the handler's end. */
@@ -45,6 +48,8 @@ export class Attempt implements AttemptState {
   /** The controllers are made at their first use, because one costs as much as the rest of a short execution. */
   #stop?: AbortController;
   #drain?: AbortController;
+  /** Stops the flow's calls and pauses. Unlike the handler's signal, it never waits for the tries in progress. */
+  #stopFlow?: AbortController;
 
   constructor(
     { batch, states, firstSerial }: Arrival,
@@ -54,7 +59,7 @@ export class Attempt implements AttemptState {
     this.serial = firstSerial + index;
     this.states = states;
     this.hasEntries = batch.hasJournalEntries(index);
-    this.#hasDetailedJournals = batch.header.hasDetailedJournals;
+    this.#header = batch.header;
     this.execution = new Execution(batch, index, owner.backend, this);
     if (this.hasEntries) owner.handlers.flows.add(this.execution.job.handler);
   }
@@ -62,7 +67,7 @@ export class Attempt implements AttemptState {
   get signal(): AbortSignal {
     this.#stop ??= new AbortController();
     // This does not look at shared memory: a listener that a handler adds before its first `await` must see the abort.
-    if (this.stopped) this.#stop.abort(this.stopped);
+    if (this.stopped && !this.flow?.steps.finishing) this.#stop.abort(this.stopped);
     return this.#stop.signal;
   }
 
@@ -74,19 +79,23 @@ export class Attempt implements AttemptState {
 
   openFlow(): Flow {
     if (this.flow) return this.flow;
+    this.#stopFlow = new AbortController();
+    if (this.stopped) this.#stopFlow.abort(this.stopped);
     // Each concurrent step listens to the signal, and Node.js 20 warns of a leak beyond ten listeners.
-    setMaxListeners(0, this.signal);
+    setMaxListeners(0, this.signal, this.#stopFlow.signal);
     const { backend, handlers } = this.owner;
+    const { id, jobId, token, runIdempotencyKey, job, draining } = this.execution;
+    if (this.#header.withCleanups.includes(id)) this.states.noteCleanup(this.index);
     this.flow = new Flow({
-      execution: this.execution,
+      execution: { id, jobId, token, runIdempotencyKey, job, draining, signal: this.#stopFlow.signal },
       cluster: backend,
       hasEntries: this.hasEntries,
-      hasDetailedJournals: this.#hasDetailedJournals,
+      hasDetailedJournals: this.#header.hasDetailedJournals,
       log: (text) => handlers.log("warn", text),
       onCall: () => handlers.flows.add(this.execution.job.handler),
       onAttemptsReset: () => this.states.resetAttempts(this.index),
+      onCleanup: () => this.states.noteCleanup(this.index),
       onRetry: (text, { errorClass, error }) => {
-        const { jobId, job } = this.execution;
         handlers.failureLog.add(
           `${errorClass} in ${job.handler}`,
           () => `job ${jobId} (${job.handler}): ${text}: ${error}`,
@@ -114,7 +123,17 @@ export class Attempt implements AttemptState {
 
   stop(reason: StopReason): void {
     this.stopped ??= new ExecutionStopped(reason);
-    this.#stop?.abort(this.stopped);
+    this.#stopFlow?.abort(this.stopped);
+    const abort = () => this.#stop?.abort(this.stopped);
+    const steps = this.flow?.steps;
+    const isCancel = reason === "CANCELLED" || reason === "REPLACED";
+    if (!isCancel || !steps?.begun.size || !this.states.hasCleanup(this.index)) abort();
+    else if (this.#stop && !this.#stop.signal.aborted) {
+      // A try that is cut off may take effect after its cleanup (rule J21).
+      const limit = setTimeout(abort, LONGEST_FINISH_MS).unref();
+      steps.finishing = once(this.#stop.signal, "abort").then(() => clearTimeout(limit));
+      void steps.begun.ended().then(abort);
+    }
   }
 
   drain(): void {
