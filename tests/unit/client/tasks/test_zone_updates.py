@@ -27,10 +27,10 @@ def forget_zones() -> None:
 
 
 @contextmanager
-def zone_data(hours_behind: int) -> Iterator[None]:
+def zone_data(release: bytes, hours_behind: int) -> Iterator[None]:
     """Installs a release of the zone data in which ZONE is this many hours behind UTC."""
     read = zones._read
-    files = {"tzdata.zi": b"# version 2039-%d" % hours_behind, "Vancouver": read("zoneinfo", f"Etc/GMT+{hours_behind}")}
+    files = {"tzdata.zi": b"# version " + release, "Vancouver": read("zoneinfo", f"Etc/GMT+{hours_behind}")}
     try:
         with mock.patch.object(zones, "_read", lambda *path: files.get(path[-1]) or read(*path)):
             forget_zones()
@@ -52,9 +52,9 @@ def test_an_interval_keeps_its_local_time(after: int, then: str) -> None:
         return cluster.client.apply([JobSpec("bins", name="plain", **timing)])[0].outcome
 
     with LocalCluster(app, now=NOW) as cluster:
-        with zone_data(8):
+        with zone_data(b"2039a", 8):
             save(8)
-        with zone_data(after):
+        with zone_data(b"2039b", after):
             cluster.advance(timedelta(hours=1))
             if then == "the same save":
                 assert save(8) is EnsureOutcome.UNCHANGED
