@@ -29,6 +29,7 @@ from raftsched.client.transport import read_only
 from raftsched.outbox.sqlalchemy import Outbox
 from raftsched.testing import FlowCheck, FlowProblem, LocalCluster
 from tests.unit.pages import ROOT, code_blocks
+from tests.waiting import EXPIRING_S
 
 Handler = Callable[[Context], Any]
 PASSED = FlowCheck(1, [])
@@ -43,7 +44,7 @@ def effect(name: str) -> str:
 def app_with(flow: Handler, **settings: Any) -> App:
     app = App(**settings)
     app.handler("flow")(flow)
-    app.handler("child")(lambda _context: 7)
+    app.handler("checked.child")(lambda _context: 7)
     return app
 
 
@@ -91,7 +92,7 @@ def inserts_a_step(ctx: Context) -> None:
 
 
 def sleeps(ctx: Context) -> None:
-    ctx.on_cancel("undo", JobSpec("child"))
+    ctx.on_cancel("undo", JobSpec("checked.child"))
     ctx.progress(1)
     ctx.sleep(60)
 
@@ -103,7 +104,7 @@ def pauses(ctx: Context) -> None:
 def spawns(ctx: Context) -> None:
     def children() -> Iterator[JobSpec]:
         effect("generator")
-        yield from [JobSpec("child")] * 200
+        yield from [JobSpec("checked.child")] * 200
 
     parts = ctx.spawn(children())
     ctx.wait()
@@ -404,7 +405,7 @@ async def test_a_handler_that_hangs_is_reported_and_soon_left_out(cluster: Local
         await asyncio.Event().wait()
 
     await asyncio.to_thread(start, cluster, waits, 5)
-    (problem,) = (await cluster.acheck_flows(app_with(hangs, stuck_after=0.2))).problems
+    (problem,) = (await cluster.acheck_flows(app_with(hangs, stuck_after=EXPIRING_S))).problems
     assert (problem.would_fail, len(problem.job_ids), "hangs" in problem.error) == (False, 5, True)
     assert len(calls) <= 3
 
