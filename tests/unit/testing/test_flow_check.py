@@ -377,7 +377,7 @@ def test_a_flow_reads_its_upstreams(cluster: LocalCluster) -> None:
         waits(ctx)
 
     app = start(cluster, flow, 0)
-    upstream = cluster.client.create("child").id
+    upstream = cluster.client.create("checked.child").id
     cluster.client.create("flow", depends_on=[upstream])
     cluster.run_until_idle()
     assert check(cluster, app) == PASSED
