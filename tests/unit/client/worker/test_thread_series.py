@@ -112,9 +112,11 @@ class Mix:
         for failure in (failure for fail in fails for failure in fail.failures):
             failure.started_ms = failure.ended_ms = 0
             facts[failure.execution_id].add(("failure", str(failure)))
-        # A slow attempt sends its progress more than once, so the facts are a set.
+        # A slow attempt sends its progress more than once, so the facts are a set. It also sends checkpoints of its
+        # output, which its last note replaces or discards.
         for note in (note for message in (*acks, *fails) for note in message.notes):
-            parts = ("output", note.output), ("progress", note.progress.value)
+            output = "" if note.output_kind == worker_pb2.OUTPUT_KIND_CHECKPOINT else note.output
+            parts = ("output", output), ("progress", note.progress.value)
             facts[note.execution_id].update(part for part in parts if part[1])
         for entry in cluster.entries.values():
             facts[entry.id].add(("state", entry.state))
