@@ -1550,7 +1550,9 @@ type JournalEntry struct {
 	// See CheckWaitRequest.sleep.
 	Sleep *Sleep `protobuf:"bytes,25,opt,name=sleep,proto3" json:"sleep,omitempty"`
 	// The handler of the cleanup that was named; empty if it was withdrawn.
-	Handler       string `protobuf:"bytes,26,opt,name=handler,proto3" json:"handler,omitempty"`
+	Handler string `protobuf:"bytes,26,opt,name=handler,proto3" json:"handler,omitempty"`
+	// That cleanup's queue. Set only with GetJournalRequest.unused.
+	Queue         string `protobuf:"bytes,27,opt,name=queue,proto3" json:"queue,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1767,6 +1769,13 @@ func (x *JournalEntry) GetHandler() string {
 	return ""
 }
 
+func (x *JournalEntry) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
 type StepError struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 4 KiB.
@@ -1977,7 +1986,13 @@ type GetJournalRequest struct {
 	PageToken string       `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	Read      *ReadOptions `protobuf:"bytes,5,opt,name=read,proto3" json:"read,omitempty"`
 	// The position at which the first page begins.
-	Start         uint32 `protobuf:"varint,6,opt,name=start,proto3" json:"start,omitempty"`
+	Start uint32 `protobuf:"varint,6,opt,name=start,proto3" json:"start,omitempty"`
+	// Lists what the execution has stored and not used yet, instead of its journal. A CLEANUP entry has the `handler` and
+	// the `queue` of a cleanup that has not started, also from an earlier round, and its payload as `value`. A WAIT entry
+	// has the `signal`, `value` and `encoding` of one of `signals` that has come, and that no wait has returned.
+	Unused bool `protobuf:"varint,7,opt,name=unused,proto3" json:"unused,omitempty"`
+	// With `unused`: up to 100 names.
+	Signals       []string `protobuf:"bytes,8,rep,name=signals,proto3" json:"signals,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2052,6 +2067,20 @@ func (x *GetJournalRequest) GetStart() uint32 {
 		return x.Start
 	}
 	return 0
+}
+
+func (x *GetJournalRequest) GetUnused() bool {
+	if x != nil {
+		return x.Unused
+	}
+	return false
+}
+
+func (x *GetJournalRequest) GetSignals() []string {
+	if x != nil {
+		return x.Signals
+	}
+	return nil
 }
 
 type GetJournalResponse struct {
@@ -2582,7 +2611,7 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\x11SignalJobResponse\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\x04R\x05jobId\x12\x18\n" +
 	"\aexisted\x18\x02 \x01(\bR\aexisted\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index\"\xd5\a\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"\xeb\a\n" +
 	"\fJournalEntry\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\rR\bposition\x122\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x1e.raftsched.v1.JournalEntryTypeR\x04type\x12\x12\n" +
@@ -2614,7 +2643,8 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\x06nested\x18\x17 \x01(\bR\x06nested\x12\x1b\n" +
 	"\tend_order\x18\x18 \x01(\rR\bendOrder\x12)\n" +
 	"\x05sleep\x18\x19 \x01(\v2\x13.raftsched.v1.SleepR\x05sleep\x12\x18\n" +
-	"\ahandler\x18\x1a \x01(\tR\ahandler\"`\n" +
+	"\ahandler\x18\x1a \x01(\tR\ahandler\x12\x14\n" +
+	"\x05queue\x18\x1b \x01(\tR\x05queue\"`\n" +
 	"\tStepError\x12\x18\n" +
 	"\amessage\x18\x01 \x01(\tR\amessage\x12\x1f\n" +
 	"\verror_class\x18\x02 \x01(\tR\n" +
@@ -2638,7 +2668,7 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\vclaims_next\x18\n" +
 	" \x01(\bR\n" +
 	"claimsNext\x12!\n" +
-	"\fis_unclaimed\x18\v \x01(\bR\visUnclaimed\"\xcd\x01\n" +
+	"\fis_unclaimed\x18\v \x01(\bR\visUnclaimed\"\xff\x01\n" +
 	"\x11GetJournalRequest\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\x04R\vexecutionId\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x1b\n" +
@@ -2646,7 +2676,9 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12-\n" +
 	"\x04read\x18\x05 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\x12\x14\n" +
-	"\x05start\x18\x06 \x01(\rR\x05start\"\xc0\x01\n" +
+	"\x05start\x18\x06 \x01(\rR\x05start\x12\x16\n" +
+	"\x06unused\x18\a \x01(\bR\x06unused\x12\x18\n" +
+	"\asignals\x18\b \x03(\tR\asignals\"\xc0\x01\n" +
 	"\x12GetJournalResponse\x124\n" +
 	"\aentries\x18\x01 \x03(\v2\x1a.raftsched.v1.JournalEntryR\aentries\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x126\n" +

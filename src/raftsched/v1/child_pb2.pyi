@@ -284,7 +284,7 @@ class SignalJobResponse(_message.Message):
     def __init__(self, job_id: _Optional[int] = ..., existed: bool = ..., index: _Optional[int] = ...) -> None: ...
 
 class JournalEntry(_message.Message):
-    __slots__ = ("position", "type", "name", "repeat", "outcome", "handled", "concurrent", "start_time", "end_time", "value", "encoding", "error", "spawn", "children", "results", "after_spawn", "through_spawn", "fail_fast", "signals", "deadline", "signal", "failed_spawns", "nested", "end_order", "sleep", "handler")
+    __slots__ = ("position", "type", "name", "repeat", "outcome", "handled", "concurrent", "start_time", "end_time", "value", "encoding", "error", "spawn", "children", "results", "after_spawn", "through_spawn", "fail_fast", "signals", "deadline", "signal", "failed_spawns", "nested", "end_order", "sleep", "handler", "queue")
     POSITION_FIELD_NUMBER: _ClassVar[int]
     TYPE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -311,6 +311,7 @@ class JournalEntry(_message.Message):
     END_ORDER_FIELD_NUMBER: _ClassVar[int]
     SLEEP_FIELD_NUMBER: _ClassVar[int]
     HANDLER_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
     position: int
     type: JournalEntryType
     name: str
@@ -337,7 +338,8 @@ class JournalEntry(_message.Message):
     end_order: int
     sleep: Sleep
     handler: str
-    def __init__(self, position: _Optional[int] = ..., type: _Optional[_Union[JournalEntryType, str]] = ..., name: _Optional[str] = ..., repeat: _Optional[int] = ..., outcome: _Optional[_Union[JournalOutcome, str]] = ..., handled: bool = ..., concurrent: bool = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., value: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., error: _Optional[_Union[StepError, _Mapping]] = ..., spawn: _Optional[int] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., results: _Optional[_Iterable[_Union[Child, _Mapping]]] = ..., after_spawn: _Optional[int] = ..., through_spawn: _Optional[int] = ..., fail_fast: bool = ..., signals: _Optional[_Iterable[str]] = ..., deadline: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., signal: _Optional[str] = ..., failed_spawns: _Optional[_Iterable[int]] = ..., nested: bool = ..., end_order: _Optional[int] = ..., sleep: _Optional[_Union[Sleep, _Mapping]] = ..., handler: _Optional[str] = ...) -> None: ...
+    queue: str
+    def __init__(self, position: _Optional[int] = ..., type: _Optional[_Union[JournalEntryType, str]] = ..., name: _Optional[str] = ..., repeat: _Optional[int] = ..., outcome: _Optional[_Union[JournalOutcome, str]] = ..., handled: bool = ..., concurrent: bool = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., value: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., error: _Optional[_Union[StepError, _Mapping]] = ..., spawn: _Optional[int] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., results: _Optional[_Iterable[_Union[Child, _Mapping]]] = ..., after_spawn: _Optional[int] = ..., through_spawn: _Optional[int] = ..., fail_fast: bool = ..., signals: _Optional[_Iterable[str]] = ..., deadline: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., signal: _Optional[str] = ..., failed_spawns: _Optional[_Iterable[int]] = ..., nested: bool = ..., end_order: _Optional[int] = ..., sleep: _Optional[_Union[Sleep, _Mapping]] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ...) -> None: ...
 
 class StepError(_message.Message):
     __slots__ = ("message", "error_class", "details")
@@ -376,20 +378,24 @@ class StepCall(_message.Message):
     def __init__(self, execution_id: _Optional[int] = ..., repeat: _Optional[int] = ..., concurrent: bool = ..., error: _Optional[_Union[StepError, _Mapping]] = ..., result_lost: bool = ..., nested: bool = ..., uses_own_key: bool = ..., is_retried: bool = ..., end_order: _Optional[int] = ..., claims_next: bool = ..., is_unclaimed: bool = ...) -> None: ...
 
 class GetJournalRequest(_message.Message):
-    __slots__ = ("execution_id", "token", "page_size", "page_token", "read", "start")
+    __slots__ = ("execution_id", "token", "page_size", "page_token", "read", "start", "unused", "signals")
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
+    UNUSED_FIELD_NUMBER: _ClassVar[int]
+    SIGNALS_FIELD_NUMBER: _ClassVar[int]
     execution_id: int
     token: int
     page_size: int
     page_token: str
     read: _job_pb2.ReadOptions
     start: int
-    def __init__(self, execution_id: _Optional[int] = ..., token: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., start: _Optional[int] = ...) -> None: ...
+    unused: bool
+    signals: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, execution_id: _Optional[int] = ..., token: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., start: _Optional[int] = ..., unused: bool = ..., signals: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class GetJournalResponse(_message.Message):
     __slots__ = ("entries", "next_page_token", "summary", "index")
