@@ -51,6 +51,8 @@ class Children(Generic[R_co]):
         Raises ChildFailed at a failed child, and at an unfinished one if another has failed, unless `skip_failed` is
         set. Otherwise it raises NoResult at an unfinished child.
         """
+        if self._succeeded is not None:
+            return (self._result_of(child) for child in self._succeeded)
         return self._blocking.iterate(self._results(self._blocking, skip_failed))
 
     def aresults(self, *, skip_failed: bool = False) -> AsyncIterator[R_co]:

@@ -86,16 +86,18 @@ class Family:
             if not isinstance(key, str):
                 key = build(child_pb2.SpawnChildrenRequest, key=key).key
         await run.admit(calls)
-        with run.operation("spawn", key) as operation:
-            if (entry := await run.look_up(calls, call := Identity(SPAWN, key))) is None:
-                entry = await self._upload(calls, jobs, key, operation)
-                run.recorded(call)
-            children: Children[Any] = Children(
-                run, spawn=entry.spawn, count=entry.children.total, key=key, results=entry.results
-            )
-            with run.lock:
-                self._spawns[entry.spawn] = children
-                self._through_spawn = max(self._through_spawn, entry.spawn)
+        if (entry := run.go_past("spawn", key, call := Identity(SPAWN, key))) is None:
+            with run.operation("spawn", key) as operation:
+                if (entry := await run.look_up(calls, call)) is None:
+                    entry = await self._upload(calls, jobs, key, operation)
+                    run.recorded(call)
+        number = entry.spawn
+        children: Children[Any] = Children(
+            run, spawn=number, count=entry.children.total, key=key, results=entry.results
+        )
+        with run.lock:
+            self._spawns[number] = children
+            self._through_spawn = max(self._through_spawn, number)
         return children
 
     async def _upload(
@@ -225,21 +227,21 @@ class Family:
             raise permanent(InvalidField(f"{SLEEP_SIGNAL} is reserved for sleeps; choose another name", field="signal"))
         await run.admit(calls)
         await run.order.catch_up(calls)
-        with run.operation("wait"):
-            awaited = 0 if signals else self._through_spawn, bool(fail_fast), signals
-            call = Identity(WAIT, "", repeat := self._waits.get(awaited, 0), *awaited)
-            entry = await run.look_up(calls, call) or await self._check_wait(calls, call, limit)
-            self._waits[awaited] = repeat + 1
-            counts = entry.children
-            if entry.outcome == child_pb2.JOURNAL_OUTCOME_TIMED_OUT:
-                what = _named(signals) or f"{counts.unfinished:,} of {counts.total:,} children"
-                error = permanent(WaitTimeout(f"The wait for {what} has timed out."))
-                run.failures.add_timeout(error, call, is_remembered=entry.handled)
-                raise error
-            run.failures.supersede(call)
-            if not signals and not counts.unfinished:
-                self._after_spawn = call.through_spawn
-            return entry
+        awaited = 0 if signals else self._through_spawn, bool(fail_fast), signals
+        call = Identity(WAIT, "", repeat := self._waits.get(awaited, 0), *awaited)
+        if (entry := run.go_past("wait", None, call)) is None:
+            with run.operation("wait"):
+                entry = await run.look_up(calls, call) or await self._check_wait(calls, call, limit)
+        self._waits[awaited] = repeat + 1
+        if entry.outcome == child_pb2.JOURNAL_OUTCOME_TIMED_OUT:
+            what = _named(signals) or f"{entry.children.unfinished:,} of {entry.children.total:,} children"
+            error = permanent(WaitTimeout(f"The wait for {what} has timed out."))
+            run.failures.add_timeout(error, call, is_remembered=entry.handled)
+            raise error
+        run.failures.supersede(call)
+        if not signals and not entry.children.unfinished:
+            self._after_spawn = call.through_spawn
+        return entry
 
     async def _check_wait(self, calls: Calls, call: Identity, limit: timedelta | float | None) -> JournalEntry:
         signal, *others = (signals := call.signals) or ("",)
@@ -300,7 +302,8 @@ class Family:
             raise InvalidField("a child has no request_id or sender; the journal prevents duplicates", field=field)
         # A task's prepared call has its application's default namespace. The parent may be in another, and its children
         # must be there too.
-        return job.spec if job.spec.namespace == self._namespace else replace(job.spec, namespace=self._namespace)
+        spec = job.spec
+        return spec if spec.namespace == self._namespace else replace(spec, namespace=self._namespace)
 
 
 def _named(signals: tuple[str, ...]) -> str:

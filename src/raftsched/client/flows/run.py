@@ -230,12 +230,18 @@ class Run:
             self.failures.begin_call()
         return Performing(self.operations, operation)
 
-    def pass_step(self, call: Identity) -> None:
-        """Goes past a step that has succeeded alone. It neither waits nor has a turn, so it needs no operation."""
+    def go_past(self, kind: str, name: str | None, call: Identity) -> JournalEntry | None:
+        """Returns the call's entry if it has succeeded alone. Such a call neither waits nor has a turn, so it needs no
+        operation.
+        """
+        entry = self.journal.find(call)
+        if entry is None or entry.outcome != child_pb2.JOURNAL_OUTCOME_DONE or entry.concurrent:
+            return None
         with self.lock:
-            self.operations.reserve("step", call.name)
+            self.operations.reserve(kind, name)
             self.failures.begin_call()
             self.journal.reach(call)
+        return entry
 
     async def look_up(self, _calls: Calls, call: Identity) -> JournalEntry | None:
         """Returns the call's entry if that is settled (J1). Otherwise checks that the call may be sent (J6)."""

@@ -113,10 +113,9 @@ class Steps:
     async def _call(self, calls: Calls, name: str, function: "partial[Any]", policy: StepPolicy | None) -> Any:
         check_name(name)
         run, codec, call = self.run, self._codecs.of(function.func), Identity(STEP, name, self.repeats.get(name, 0))
-        first = run.journal.find(call)
         if run.may_delay_calls:
             with run.operations.entering():
-                await self._enter(calls, call, first)
+                await self._enter(calls, call, run.journal.find(call))
         else:
             await run.admit(calls)
         if in_operation.get() is not None:
@@ -125,9 +124,8 @@ class Steps:
                 " run could skip it unnoticed: call it from the handler itself"
             )
             run.end(PlainFailure(text, permanent=True))
-        if first is not None and first.outcome == _DONE and not first.concurrent:
-            run.pass_step(call)
-            stored = first.value
+        if (done := run.go_past("step", name, call)) is not None:
+            stored = done.value
         else:
             with run.operation("step", name) as operation:
                 await run.wait_for_pauses(calls)

@@ -112,16 +112,15 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
         source = self._default_source if self._settings.get("retry") is None else "own"
         if self._own_settings or source != "usual":
             payload.rules = payload.rules._replace(own_settings=self._own_settings, retry_source=source)
-        known_tasks[self.name] = self._body
-        namespace = self._origin.namespace
+        if known_tasks.get(self.name) is not self._body:
+            known_tasks[self.name] = self._body
         settings = _with_upstream_ids(self._settings)
         if self._derived:
             settings = settings | derive(settings, self._body.signature.bind(*args, **kwargs))
         at_most_once = bool(settings.get("at_most_once"))
         if source != "own" and (retry := self._origin._default_retry.policy(source, at_most_once=at_most_once)):
             settings = settings | {"retry": retry}
-        spec = JobSpec(self.name, payload=payload, content_type=_JSON, namespace=namespace, **settings)
-        return TaskCall(self, spec)
+        return TaskCall(self, payload, self._origin.namespace, settings)
 
     def using(
         self,
@@ -295,10 +294,20 @@ class TaskDecorator(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class TaskCall(Generic[R_co]):
-    """A task call that `Task.prepare` has encoded but not sent. `spec` is the job that makes the call."""
+    """A task call that `Task.prepare` has encoded but not sent."""
 
     task: Task[..., R_co]
-    spec: JobSpec
+    _payload: bytes
+    _namespace: str
+    _settings: Mapping[str, Any]
+
+    @property
+    def spec(self) -> JobSpec:
+        """The job that makes the call."""
+        # It is built on demand, because a flow prepares all its earlier children again at each wake.
+        return JobSpec(
+            self.task.name, payload=self._payload, content_type=_JSON, namespace=self._namespace, **self._settings
+        )
 
     @property
     def request_id(self) -> str | None:
