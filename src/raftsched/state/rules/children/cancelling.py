@@ -62,14 +62,14 @@ def apply_cancel_children(context: ApplyContext, command: command_pb2.CancelChil
 
 def is_being_cancelled(context: ApplyContext, execution: int, execution_row: bytes) -> bool:
     """Whether a cancel covers a leased execution, even if its worker does not know yet."""
-    return bool(
-        execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED
-        or (
-            (packed_job := execution_row[rows.EXECUTION_JOB]) in context.cancelling
-            and is_cancelled(context, packed_job)
-        )
-        or trees.is_cancelled(context.writer, context.executions, parents.family_for(context, execution, execution_row))
-    )
+    packed_job = execution_row[rows.EXECUTION_JOB]
+    if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
+        return True
+    if packed_job in context.cancelling and is_cancelled(context, packed_job):
+        return True
+    family = families.of_execution(context.writer, execution)
+    unstored = Family(execution, keys.unpack_id(packed_job), execution, depth=0)
+    return trees.is_cancelled(context.writer, context.executions, family or unstored)
 
 
 def cancel_below_execution(context: ApplyContext, execution_key: bytes) -> None:
