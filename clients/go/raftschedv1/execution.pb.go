@@ -3900,6 +3900,8 @@ type AwaitedResult struct {
 	Encoding ResultEncoding `protobuf:"varint,6,opt,name=encoding,proto3,enum=raftsched.v1.ResultEncoding" json:"encoding,omitempty"`
 	// Set in place of `succeeded` after a success whose result retention or the size budget has removed.
 	ResultRemoved bool `protobuf:"varint,7,opt,name=result_removed,json=resultRemoved,proto3" json:"result_removed,omitempty"`
+	// The job's handler, if the request named a job that exists.
+	Handler       string `protobuf:"bytes,8,opt,name=handler,proto3" json:"handler,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3981,6 +3983,13 @@ func (x *AwaitedResult) GetResultRemoved() bool {
 		return x.ResultRemoved
 	}
 	return false
+}
+
+func (x *AwaitedResult) GetHandler() string {
+	if x != nil {
+		return x.Handler
+	}
+	return ""
 }
 
 var File_raftsched_v1_execution_proto protoreflect.FileDescriptor
@@ -4316,7 +4325,7 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\tjob_names\x18\x04 \x03(\v2\x15.raftsched.v1.JobNameR\bjobNames\"g\n" +
 	"\x16WaitForResultsResponse\x127\n" +
 	"\boutcomes\x18\x01 \x03(\v2\x1b.raftsched.v1.AwaitedResultR\boutcomes\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"\xf6\x01\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\x90\x02\n" +
 	"\rAwaitedResult\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\x04R\x05jobId\x12!\n" +
 	"\fexecution_id\x18\x02 \x01(\x04R\vexecutionId\x12\x14\n" +
@@ -4324,7 +4333,8 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\tsucceeded\x18\x04 \x01(\bR\tsucceeded\x12\x16\n" +
 	"\x06result\x18\x05 \x01(\fR\x06result\x128\n" +
 	"\bencoding\x18\x06 \x01(\x0e2\x1c.raftsched.v1.ResultEncodingR\bencoding\x12%\n" +
-	"\x0eresult_removed\x18\a \x01(\bR\rresultRemoved*\x9f\x02\n" +
+	"\x0eresult_removed\x18\a \x01(\bR\rresultRemoved\x12\x18\n" +
+	"\ahandler\x18\b \x01(\tR\ahandler*\x9f\x02\n" +
 	"\x0eExecutionState\x12\x1f\n" +
 	"\x1bEXECUTION_STATE_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17EXECUTION_STATE_PENDING\x10\x01\x12\x1a\n" +

@@ -737,7 +737,7 @@ class WaitForResultsResponse(_message.Message):
     def __init__(self, outcomes: _Optional[_Iterable[_Union[AwaitedResult, _Mapping]]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class AwaitedResult(_message.Message):
-    __slots__ = ("job_id", "execution_id", "ended", "succeeded", "result", "encoding", "result_removed")
+    __slots__ = ("job_id", "execution_id", "ended", "succeeded", "result", "encoding", "result_removed", "handler")
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     ENDED_FIELD_NUMBER: _ClassVar[int]
@@ -745,6 +745,7 @@ class AwaitedResult(_message.Message):
     RESULT_FIELD_NUMBER: _ClassVar[int]
     ENCODING_FIELD_NUMBER: _ClassVar[int]
     RESULT_REMOVED_FIELD_NUMBER: _ClassVar[int]
+    HANDLER_FIELD_NUMBER: _ClassVar[int]
     job_id: int
     execution_id: int
     ended: bool
@@ -752,4 +753,5 @@ class AwaitedResult(_message.Message):
     result: bytes
     encoding: ResultEncoding
     result_removed: bool
-    def __init__(self, job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., ended: bool = ..., succeeded: bool = ..., result: _Optional[bytes] = ..., encoding: _Optional[_Union[ResultEncoding, str]] = ..., result_removed: bool = ...) -> None: ...
+    handler: str
+    def __init__(self, job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., ended: bool = ..., succeeded: bool = ..., result: _Optional[bytes] = ..., encoding: _Optional[_Union[ResultEncoding, str]] = ..., result_removed: bool = ..., handler: _Optional[str] = ...) -> None: ...

@@ -172,6 +172,7 @@ COMMENTS = {
     'raftsched.v1.AwaitedResult.ended': 'The execution has succeeded, is a dead letter or was cancelled; or the job can no longer run; or the id does not exist. GetExecution and GetJob have the details.',
     'raftsched.v1.AwaitedResult.result': "The handler's result, after a success.",
     'raftsched.v1.AwaitedResult.result_removed': 'Set in place of `succeeded` after a success whose result retention or the size budget has removed.',
+    'raftsched.v1.AwaitedResult.handler': "The job's handler, if the request named a job that exists.",
     'raftsched.v1.ResultEncoding': 'Says which kind of value the bytes of a result stand for.',
     'raftsched.v1.ResultEncoding.RESULT_ENCODING_UNSPECIFIED': 'The handler returned no value, its worker sent no encoding, or an earlier release stored the result without one.',
     'raftsched.v1.ResultEncoding.RESULT_ENCODING_TEXT': 'A string in UTF-8.',

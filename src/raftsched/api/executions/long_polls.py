@@ -83,7 +83,7 @@ class LongPolls(ABC, Generic[K]):
 
         Register the wait first, and then pass a read barrier, which covers every entry from before the registration.
         """
-        while (response := read(stale, self._loop.time() >= deadline_s)) is None:
+        while (response := read(stale, asyncio.get_running_loop().time() >= deadline_s)) is None:
             stale = set()
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(deadline_s):

@@ -5,6 +5,7 @@ which ids to read again. The state alone decides what has ended.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import nullcontext
 
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.executions.long_polls import MAX_IDS, LongPolls, Wait, deadline_s_of
@@ -61,7 +62,9 @@ class ResultWaits(LongPolls[int]):
         jobs = [*request.job_ids]
         if names := [checked_name(name, f"job_names[{at}]") for at, name in enumerate(request.job_names)]:
             jobs += await self._gate.read(lambda view: [id_of(view, *name) for name in names], _CURRENT, context)
-        with self._registered(wait := _Wait(jobs, request.execution_ids)):
+        wait = _Wait(jobs, request.execution_ids)
+        # A call without a timeout is a plain read. It works at the limit of waits too, and does not end lingering.
+        with self._registered(wait) if request.HasField("timeout") else nullcontext():
             await self._gate.wait_readable(_CURRENT, context)
             return await self._poll(
                 wait, deadline_s, lambda stale, is_last: self._read(wait, stale, is_last=is_last), stale={*wait.keys}

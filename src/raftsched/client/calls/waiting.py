@@ -1,6 +1,6 @@
-"""`Client.wait_result`, which reads a job, and then waits for its result with long polls.
+"""`Client.wait_result`, which asks for a job's outcome, and then waits for it with long polls.
 
-Only a success comes with the long poll. After any other end, plain reads decide.
+Only a success comes with the outcome. After any other end, plain reads decide.
 """
 
 import math
@@ -17,10 +17,11 @@ from raftsched.client.errors import (
     InvalidField,
     JobFailed,
     JobNotFound,
+    RaftschedError,
     WaitTimeout,
 )
 from raftsched.client.messages import removed
-from raftsched.client.messages.fields import as_duration
+from raftsched.client.messages.fields import as_duration, build
 from raftsched.client.messages.results import decoder_of, with_encoding
 from raftsched.client.transport import blocking, stand_in
 from raftsched.client.types.values import Execution, ExecutionState, Job, JobState, Triggered
@@ -42,6 +43,7 @@ class _Reads(Protocol):
     async def get(self, job_id: int | str, *, linearizable: bool = False) -> Job: ...
     async def get_execution(self, execution_id: int, *, linearizable: bool = False) -> Execution: ...
     async def _encoded_result(self, execution_id: int, *, linearizable: bool = False) -> bytes: ...
+    async def _outcome_now(self, job_id: int) -> AwaitedResult | None: ...
     async def _await_outcome(
         self, key: Key, began_s: float, deadline_s: float, on_wake: OnWake
     ) -> AwaitedResult | None: ...
@@ -83,6 +85,17 @@ class WaitCalls(ClientPart):
         """Waits like `wait_result`, and decodes the result like `get_value`."""
         return decoder_of(kind)(await wait_encoded_result(self, job, timeout))
 
+    async def _outcome_now(self, job_id: int) -> AwaitedResult | None:
+        """Returns None for a job without an execution, and after a refusal, about which a plain read decides."""
+        try:
+            request = build(WaitForResultsRequest, job_ids=[job_id])
+            response = await self._call(lambda stubs: stubs.executions.WaitForResults, request)
+        except RaftschedError as error:
+            if error.retryable:
+                raise
+            return None
+        return next(iter(response.outcomes), None)
+
     async def _await_outcome(
         self, key: Key, began_s: float, deadline_s: float, on_wake: OnWake
     ) -> AwaitedResult | None:
@@ -119,7 +132,7 @@ async def wait_encoded_result(
     began_s = blocking.now_s()
     try:
         async with blocking.timeout(timeout_s + LAST_POLL_S):
-            result = await watch.poll(is_brief=timeout_s > 0)
+            result = await (watch.begin() if timeout_s > 0 else watch.poll())
             is_last = timeout_s <= 0
             while result is None:
                 if is_last:
@@ -174,6 +187,16 @@ class _Watch:
         """What to wait for. The first poll has resolved a name to its id."""
         return (0, self._execution_id) if self._execution_id else (int(self._job_id), 0)
 
+    async def begin(self) -> bytes | None:
+        """Like `poll`, but in one call if the job has succeeded or is in progress. `seen` then lacks the details."""
+        outcome = None
+        if self._execution_id is None and not isinstance(self._job_id, str):
+            outcome = await self._client._outcome_now(self._job_id)
+        if outcome is None or outcome.ended:
+            return await self.follow(outcome if outcome and outcome.succeeded else None)
+        self._execution_id, self.seen = outcome.execution_id, f"job {self._job_id} is unfinished"
+        return None
+
     async def follow(self, outcome: AwaitedResult | None) -> bytes | None:
         """Like `poll`, but first uses what a long poll has reported."""
         if outcome is not None:
@@ -182,11 +205,8 @@ class _Watch:
             self._execution_id = outcome.execution_id or None
         return await self.poll()
 
-    async def poll(self, *, is_brief: bool = False) -> bytes | None:
-        """Polls once. Returns the result, or None if there may still be one later. Raises JobFailed.
-
-        With `is_brief`, an execution that is known to be unfinished is not read, so `seen` lacks its details.
-        """
+    async def poll(self) -> bytes | None:
+        """Polls once. Returns the result, or None if there may still be one later. Raises JobFailed."""
         if self._execution_id is None:
             job = await self._client.get(self._job_id, linearizable=True)
             if self._name and self._name != self._job_id and job.last_execution_id is None and never_runs(job):
@@ -202,8 +222,6 @@ class _Watch:
             if job.state is JobState.SUCCEEDED:
                 return await self._client._encoded_result(job.last_execution_id)
             self._execution_id = job.last_execution_id
-            if is_brief and job.state is JobState.ACTIVE:
-                return None
         execution = await self._client.get_execution(self._execution_id, linearizable=True)
         self.seen = f"execution {execution.id} of job {execution.job_id} is {execution.state}"
         if execution.wait_reason:

@@ -3,7 +3,7 @@
 from typing import cast
 
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.jobs import job_record
+from raftsched.state.queries.jobs import get_profile, job_record
 from raftsched.state.queries.pending_replays import awaits_replay
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
@@ -48,7 +48,9 @@ class OutcomeReader:
             status, stored = ExecutionState.SUCCEEDED, REMOVED_RESULT if tombstone.had_result else b""
         if stored == REMOVED_RESULT:
             # With `succeeded`, an SDK would take the empty result for the handler's.
-            return execution_pb2.AwaitedResult(job_id=job, execution_id=execution, ended=True, result_removed=True)
+            return execution_pb2.AwaitedResult(
+                job_id=job, execution_id=execution, ended=True, result_removed=True, handler=self._handler(job)
+            )
         return execution_pb2.AwaitedResult(
             job_id=job,
             execution_id=execution,
@@ -56,4 +58,9 @@ class OutcomeReader:
             succeeded=status == ExecutionState.SUCCEEDED,
             result=stored[1:],
             encoding=cast("execution_pb2.ResultEncoding", int.from_bytes(stored[:1])),
+            handler=self._handler(job),
         )
+
+    def _handler(self, job: int) -> str:
+        job_row = job_table.get(self._view, keys.pack_id(job)) if job else None
+        return get_profile(self._view, job_row[rows.JOB_PROFILE]).handler if job_row else ""

@@ -22,7 +22,7 @@ from tests.unit.api.support import Api, LocalCore, running_api
 from tests.waiting import EXPIRING_MS, eventually
 
 LONG = timedelta(seconds=25)
-SUCCESS = AwaitedResult(job_id=1, execution_id=1, ended=True, succeeded=True)
+SUCCESS = AwaitedResult(job_id=1, execution_id=1, ended=True, succeeded=True, handler="h")
 
 
 class Waits:
@@ -85,7 +85,7 @@ async def test_a_failed_replay_of_an_upstream_ends_the_wait(api: Api, sdk: Clien
     await sdk.replay([1])
     call = await waits.begin(api, job_ids=[2])
     run_all(api, failing=["a"])
-    assert [*(await call).outcomes] == [AwaitedResult(job_id=2, ended=True)]
+    assert [*(await call).outcomes] == [AwaitedResult(job_id=2, ended=True, handler="b")]
 
 
 async def test_a_success_that_arrives_in_a_snapshot_ends_the_wait(
@@ -109,7 +109,8 @@ async def test_a_timeout_reports_the_execution_of_each_job_that_has_fired(api: A
     await sdk.create_many([JobSpec("h", delay=60), JobSpec("h", delay=0)])
     api.core.fire()
     request = WaitForResultsRequest(job_ids=[1, 2], execution_ids=[1], timeout=timedelta(milliseconds=EXPIRING_MS))
-    assert [*(await api.executions.WaitForResults(request)).outcomes] == [AwaitedResult(job_id=2, execution_id=1)]
+    fired = AwaitedResult(job_id=2, execution_id=1, handler="h")
+    assert [*(await api.executions.WaitForResults(request)).outcomes] == [fired]
 
 
 async def test_bad_requests_are_refused_and_unknown_ids_have_ended(api: Api) -> None:
@@ -133,7 +134,8 @@ async def test_a_cancelled_wait_frees_its_place(api: Api, sdk: Client, waits: Wa
     await sdk.create("h")
     for _ in range(2):
         call = await waits.begin(api, job_ids=[1])
-        assert await refusal(api.executions.WaitForResults(WaitForResultsRequest(job_ids=[1]))) == "OVERLOADED"
+        request = WaitForResultsRequest(job_ids=[1], timeout=LONG)
+        assert await refusal(api.executions.WaitForResults(request)) == "OVERLOADED"
         call.cancel()
         await eventually(lambda: api.core.machine.change_watcher is None)
 
@@ -174,6 +176,6 @@ async def test_a_name_is_looked_up_in_the_callers_namespace(tmp_path: Path, wait
         token, job = await teams.token(Role.VIEWER), teams.ids["shop"]["job"]
         call = await waits.begin(teams.api, token, job_names=[{"name": "shop-job"}])
         await teams.admin.cancel(job)
-        assert [*(await call).outcomes] == [AwaitedResult(job_id=job, ended=True)]
+        assert [*(await call).outcomes] == [AwaitedResult(job_id=job, ended=True, handler="shop.handler")]
         other = WaitForResultsRequest(job_names=[{"namespace": "bank", "name": "bank-job"}])
         assert await refusal(teams.api.executions.WaitForResults(other, metadata=bearer(token))) == "PERMISSION_DENIED"

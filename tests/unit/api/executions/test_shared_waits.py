@@ -13,6 +13,7 @@ from raftsched.api.executions.result_waits import ResultWaits
 from raftsched.client import Client, JobFailed, JobNotFound, JobSpec, Role, WaitTimeout, Worker
 from raftsched.client.calls import long_polls
 from raftsched.client.transport import failover
+from raftsched.v1.execution_pb2 import WaitForResultsRequest, WaitForResultsResponse
 from tests.unit.api.access.support import two_teams
 from tests.unit.api.apply.support import run_all
 from tests.unit.api.support import Api
@@ -96,6 +97,16 @@ async def test_an_id_that_the_node_refuses_fails_only_its_own_waiter(tmp_path: P
         assert await other == b""
 
 
+async def test_the_result_of_a_finished_job_takes_one_call_that_does_not_count_as_a_wait(
+    api: Api, sdk: Client, monkeypatch
+) -> None:
+    job = await sdk.create("h")
+    run_all(api, 1)
+    monkeypatch.setattr("raftsched.api.executions.long_polls.MAX_WAITS", 0)
+    monkeypatch.setattr(sdk, "get", None)
+    assert await sdk.wait_result(job) == b""
+
+
 async def test_a_timeout_describes_the_execution(api: Api, sdk: Client, monkeypatch) -> None:
     monkeypatch.setattr("raftsched.client.calls.waiting.LAST_POLL_S", DEADLINE_S)
     await sdk.create("h")
@@ -108,9 +119,13 @@ async def test_a_timeout_describes_the_execution(api: Api, sdk: Client, monkeypa
 async def test_a_waiter_polls_if_the_call_is_missing_or_hangs(api: Api, sdk: Client, monkeypatch, hangs: bool) -> None:
     calls = []
 
-    async def serve(_self: object, request: object, context: Any) -> None:
-        calls.append(request)
+    async def serve(_self: object, request: WaitForResultsRequest, context: Any) -> WaitForResultsResponse | None:
+        if request.HasField("timeout"):
+            calls.append(request)
+        elif hangs:
+            return WaitForResultsResponse()
         await (asyncio.Event().wait() if hangs else context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not found!"))
+        return None
 
     monkeypatch.setattr(ResultWaits, "serve", serve)
     monkeypatch.setattr(long_polls, "MIN_LONG_S", EXPIRING_S)

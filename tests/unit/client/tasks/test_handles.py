@@ -107,6 +107,14 @@ def test_a_client_takes_handles_as_upstreams(cluster: LocalCluster) -> None:
     assert cluster.client.get(job).depends_on == (sent.job_id,)
 
 
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_a_handle_does_not_wait_for_the_result_of_another_tasks_job(cluster: LocalCluster, has_ended: bool) -> None:
+    sent = (count if has_ended else await_payment).send()
+    cluster.run_until_idle()
+    with pytest.raises(JobNotFound, match="has no job"):
+        (await_payment if has_ended else count).sent(sent.job_id).result()
+
+
 def test_a_handle_knows_that_its_removed_job_has_succeeded(cluster: LocalCluster) -> None:
     once = count.using(request_id="once", retention=Retention(max_age=timedelta(seconds=1)))
     sent = once.send()
