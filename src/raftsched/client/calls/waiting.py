@@ -122,8 +122,12 @@ async def wait_encoded_result(
     job: Job | Triggered | int | str,
     timeout: float | timedelta | None,  # noqa: ASYNC109
     check: Callable[[Callable[[], str]], float] | None = None,
+    handler: str | None = None,
 ) -> bytes:
-    """Like `Client.wait_result`, but the result keeps its encoding. `check` is `SlowWait.check`."""
+    """Like `Client.wait_result`, but the result keeps its encoding.
+
+    `check` is `SlowWait.check`. `handler` is the only one whose jobs `client.get` finds.
+    """
     timeout_s, advice = timeout_seconds(timeout), ""
     if (local := stand_in.current) is not None:
         timeout_s, advice = local.longest_wait_s if timeout_s == math.inf else timeout_s, f" {local.wait_advice}"
@@ -132,7 +136,7 @@ async def wait_encoded_result(
     began_s = blocking.now_s()
     try:
         async with blocking.timeout(timeout_s + LAST_POLL_S):
-            result = await (watch.begin() if timeout_s > 0 else watch.poll())
+            result = await (watch.begin(handler) if timeout_s > 0 else watch.poll())
             is_last = timeout_s <= 0
             while result is None:
                 if is_last:
@@ -187,13 +191,15 @@ class _Watch:
         """What to wait for. The first poll has resolved a name to its id."""
         return (0, self._execution_id) if self._execution_id else (int(self._job_id), 0)
 
-    async def begin(self) -> bytes | None:
+    async def begin(self, handler: str | None) -> bytes | None:
         """Like `poll`, but in one call if the job has succeeded or is in progress. `seen` then lacks the details."""
         outcome = None
         if self._execution_id is None and not isinstance(self._job_id, str):
             outcome = await self._client._outcome_now(self._job_id)
-        if outcome is None or outcome.ended:
-            return await self.follow(outcome if outcome and outcome.succeeded else None)
+        if outcome is None or handler not in (None, outcome.handler):
+            return await self.poll()
+        if outcome.ended:
+            return await self.follow(outcome if outcome.succeeded else None)
         self._execution_id, self.seen = outcome.execution_id, f"job {self._job_id} is unfinished"
         return None
 

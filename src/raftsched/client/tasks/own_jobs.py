@@ -7,7 +7,6 @@ from raftsched.client.messages import removed
 from raftsched.client.messages.convert import job_value
 from raftsched.client.types.values import Job
 from raftsched.v1 import job_pb2
-from raftsched.v1.execution_pb2 import AwaitedResult
 
 if TYPE_CHECKING:
     from raftsched.client.async_client import Client
@@ -22,10 +21,6 @@ class OneTasksClient:
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._client, name)
-
-    async def _outcome_now(self, job_id: int) -> AwaitedResult | None:
-        outcome = await self._client._outcome_now(job_id)
-        return outcome if outcome and outcome.handler == self._handler else None
 
     async def get(self, job_id: int | str, *, linearizable: bool = False) -> Job:
         try:

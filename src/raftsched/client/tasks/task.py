@@ -419,7 +419,7 @@ class Sent(Generic[R_co]):
             notice = SlowWait(AppRpc(self._outgoing.origin), handler, job_id)
             try:
                 own = cast("Client", OneTasksClient(client, handler))
-                return await wait_encoded_result(own, job_id, timeout, notice.check)
+                return await wait_encoded_result(own, job_id, timeout, notice.check, handler)
             finally:
                 notice.is_over = True
 
