@@ -2,6 +2,7 @@
 
 import base64
 import json
+import re
 import uuid
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
@@ -13,7 +14,7 @@ from zoneinfo import ZoneInfo
 import pytest
 from pydantic import BaseModel
 
-from raftsched.client import Client, Context, Worker
+from raftsched.client import Client, Context, JobFailed, Worker
 from raftsched.client.messages.results import EncodedResult
 from raftsched.client.messages.trailers import trailer_data
 from raftsched.v1 import execution_pb2
@@ -123,6 +124,19 @@ async def test_a_value_arrives_as_it_was_sent(
             async with running([*program, *CALLS], [node]) as caller:
                 await check_payloads(caller, queue, VALUES)
                 await check_results(caller, jobs)
+
+
+@rule("V1")
+async def test_a_large_integer_arrives_equal_or_is_refused(
+    worker: list[str], node: str, client: Client, queue: str
+) -> None:
+    async with running(worker, [node], QUEUE=queue):
+        job = await client.create("take.json", queue=queue, payload={"id": 2**53 + 1})
+        try:
+            seen = (await client.wait_result(job.id, DEADLINE_S)).decode()
+        except JobFailed as error:
+            seen = str(error)
+    assert re.search(r'("id": ?|would round the integer )9007199254740993', seen), seen
 
 
 @rule("V1")

@@ -11,6 +11,8 @@ export const MAX_STEP_BYTES = 1 << 20;
 const MAX_SMALL_RESULT_BYTES = 64 << 10;
 const UTF8 = new TextDecoder("utf-8", { ignoreBOM: true });
 const UTF8_WITHOUT_BOM = new TextDecoder();
+/** The start of what may be a large integer. A `number` holds every integer of up to 15 digits. */
+const LONG_NUMBER = /(?<![\d."])\d{16}/;
 
 /** Turns the bytes of a payload or result into a value, or throws. */
 export type Decoder<T> = (encoded: Uint8Array) => T;
@@ -168,10 +170,12 @@ function decodeText<T>(decode: Decoder<T>, data: Uint8Array, isStringified: (par
   const parsed = parseIfJson(data);
   if (parsed === undefined) return check(text(data));
   const errors = [];
-  for (const reading of isStringified(parsed) ? [parsed, text(data)] : [text(data), parsed]) {
+  for (const read of isStringified(parsed) ? [parse, text] : [text, parse]) {
     try {
-      return check(reading);
+      return check(read(data));
     } catch (error) {
+      // Without a validation, the other reading would pass, and a string would arrive in place of an object.
+      if (error instanceof RoundedInteger && typeof parsed === "object") throw error;
       errors.push(error);
     }
   }
@@ -183,13 +187,40 @@ function unquoted(data: Uint8Array): string {
   return typeof parsed === "string" ? parsed : text(data);
 }
 
+class RoundedInteger extends RangeError {}
+
+/** Parses JSON. Throws a RangeError for an integer that would arrive as another. */
 function parse(data: Uint8Array): unknown {
-  return data.length ? JSON.parse(UTF8_WITHOUT_BOM.decode(data)) : undefined;
+  if (!data.length) return undefined;
+  const document = UTF8_WITHOUT_BOM.decode(data);
+  const value = JSON.parse(document);
+  const rounded = LONG_NUMBER.test(document) && roundedInteger(document);
+  if (rounded) {
+    throw new RoundedInteger(
+      `JavaScript would round the integer ${rounded}; send it as a string, or decode the bytes yourself`,
+    );
+  }
+  return value;
 }
 
+/**
+ * Returns the first integer in valid JSON that a `number` changes. Node 20 shows a reviver no source text.
+ *
+ * A `number` keeps an integer if it is written with the same digits again. So whatever JavaScript writes passes.
+ */
+function roundedInteger(document: string): string | undefined {
+  let isInString = false;
+  for (const [token] of document.matchAll(/\\.|"|-?\d[\d.eE+-]*/g)) {
+    if (token === '"') isInString = !isInString;
+    else if (!isInString && /^-?\d{16,}$/.test(token) && String(Number(token)) !== token) return token;
+  }
+  return undefined;
+}
+
+/** Returns `undefined` for anything but JSON. Large integers are rounded. */
 export function parseIfJson(data: Uint8Array): unknown {
   try {
-    return parse(data);
+    return JSON.parse(UTF8_WITHOUT_BOM.decode(data));
   } catch {
     return undefined;
   }

@@ -81,6 +81,27 @@ test("a result is read by its encoding", () => {
   }
 });
 
+test("an integer that JavaScript would round is refused", async () => {
+  const read = (stored, encoding = "JSON") => decodeResult(json(), Buffer.from(stored), ResultEncoding[encoding]);
+  for (const stored of [
+    '{"id":9007199254740993}',
+    '["\\\\", -9007199254740993]',
+    `[${2n ** 60n}]`,
+    `[${10n ** 30n}]`,
+  ]) {
+    for (const encoding of ["JSON", "BYTES", "TEXT", "UNSPECIFIED"]) {
+      assert.throws(() => read(stored, encoding), /would round the integer -?\d{16,};/);
+    }
+  }
+  assert.throws(() => read("9007199254740993"), RangeError);
+  assert.equal(read("9007199254740993", "UNSPECIFIED"), "9007199254740993");
+  const kept = [2 ** 53, -(2 ** 60), 1e20, 1e300, 0.1 + 0.2, '" 9007199254740993'];
+  assert.deepEqual(read(JSON.stringify(kept)), kept);
+  assert.deepEqual(read("[9007199254740993.0, 9007199254740993e0]"), [2 ** 53, 2 ** 53]);
+  const worker = new Worker({ logger: loggerTo([]) }).handle(echo, assert.fail);
+  await assert.rejects(worker.test(echo, Buffer.from('{"id":9007199254740993}')), PermanentError);
+});
+
 test("every attempt gets the same value from dedup", async () => {
   for (const value of ["ch_1", "9007199254740993", "", "{}", 1, null, undefined]) {
     const keys = new Map();
