@@ -25,7 +25,7 @@ from raftsched.v1 import job_pb2
 # Handovers that earlier releases wrote name no retry. The search for those stops after this much work, in roughly
 # microseconds.
 MAX_SEARCH_WORK = 60_000
-_UNFINISHED = (job_pb2.JOB_STATE_SCHEDULED, job_pb2.JOB_STATE_ACTIVE, job_pb2.JOB_STATE_PAUSED)
+_WAITING = (job_pb2.JOB_STATE_SCHEDULED, job_pb2.JOB_STATE_ACTIVE)
 
 
 class Retries(NamedTuple):
@@ -50,7 +50,7 @@ def retry_job_of(view: View, execution: int) -> int:
 
 
 def waiting_retries(view: View, handovers: Sequence[Found]) -> Retries:
-    """Finds the retries of these handovers that have neither ended nor been revoked."""
+    """Finds the retries of these handovers that have not ended, and are neither paused nor revoked."""
     named: dict[int, Found] = {}
     unnamed = []
     for handover in handovers:
@@ -96,7 +96,7 @@ def _waits(view: View, job: int, handover_row: bytes) -> bool:
     if job_row is None or job <= rows.number_at(handover_row, rows.EXECUTION_JOB):
         return False
     last_row = last_execution_row(view, job_row)
-    if derived_state(view, job_row, last_row) not in _UNFINISHED or (last_row and not _is_first_run(view, last_row)):
+    if derived_state(view, job_row, last_row) not in _WAITING or (last_row and not _is_first_run(view, last_row)):
         return False
     namespace = _namespace(view, job_row[rows.JOB_PROFILE])
     is_own = namespace == _namespace(view, handover_row[rows.EXECUTION_PROFILE])

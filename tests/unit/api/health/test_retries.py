@@ -172,3 +172,19 @@ async def test_many_retries_that_have_ended_leave_the_verdict_healthy(
     await send(harness)
     harness.lease_after(seconds=0)
     assert await problems(harness) == []
+
+
+@pytest.mark.parametrize("newer", [0, 5])
+async def test_a_paused_retry_is_named_only_after_its_resume(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, newer: int
+) -> None:
+    monkeypatch.setattr(failing, "_MAX_CANCELLED", 2)
+    await send(harness)
+    job = await retry(harness)
+    await harness.client.pause(job)
+    harness.fire_after(minutes=2)
+    await retry_and_succeed(harness, newer)
+    assert await problems(harness) == []
+    await harness.client.resume(job)
+    harness.fire_after(seconds=1)
+    assert await named(harness) == [job]
