@@ -337,6 +337,10 @@ class Deployments(Model):
                     one for one in new if has_schedule(one.spec) and old_by_step.get(one.step, roots[0]) is job
                 ]
                 self._hand_over_ticks(job, successors)
+        if any(has_schedule(job.spec) and not (job.is_retired or job.is_cancelled or job.is_gone) for job in old):
+            coming_ms = [time_ms for job in new for time_ms in (job.next_ms, *(one.time_ms for one in job.queued))]
+            for job in new:
+                job.inherited_until_ms = min([self.now_ms, *(time_ms - 1 for time_ms in coming_ms if time_ms)])
         for job in old:
             if job.upstreams and not (job.workflow or job.is_retired or job.is_cancelled or job.has_fired):
                 self._hand_over_occurrences(job, new[0])

@@ -365,6 +365,8 @@ class Job:
     # The earlier jobs of its name. Their executions count for its overlap policy.
     predecessors: list["Job"] = field(default_factory=list)
     replaced_by: "Job | None" = None
+    # For a workflow's step: the ticks up to this time may have run in the steps that it has replaced.
+    inherited_until_ms: int = 0
     # The cancelled jobs that it has replaced, and that have an unfinished replay.
     replayed_predecessors: list["Job"] = field(default_factory=list)
     # Upstreams whose results retention had removed before this job was created.

@@ -571,7 +571,7 @@ class Model:
         key = time_ms if upstream.recurs else ONCE
         if (key, end, number, job.spec.rule) == (ONCE, "skipped", 0, "NONE_FAILED"):
             end = "failed" if self._has_held_failure(upstream, ONCE) else end
-        if key != ONCE and key not in job.outcomes and not job.workflow:
+        if key != ONCE and key not in job.outcomes and (not job.workflow or key <= job.inherited_until_ms):
             if self._has_predecessor_run(job, key):
                 return
             if self._may_predecessor_have_run(job, key):

@@ -157,6 +157,8 @@ def _create(context: ApplyContext, change: command_pb2.Ensure, replaced: range) 
     processed_ms = max(replacing.align_ended_schedules(context, ended), early_ms)
     takers = {keys.unpack_id(packed_job) for one in ended for packed_job in one.takers}
     _begin_after(context, change, created, processed_ms, but=takers)
+    if not is_single:
+        replacing.inherit_ticks_of_steps(context, created, processed_ms)
     return created
 
 

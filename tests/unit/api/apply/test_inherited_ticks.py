@@ -4,7 +4,16 @@ from dataclasses import replace
 
 import pytest
 
-from raftsched.client import Client, DependencyRule, JobSpec, JobStateForbids, Node, OverlapPolicy, WorkflowSpec
+from raftsched.client import (
+    CatchUpPolicy,
+    Client,
+    DependencyRule,
+    JobSpec,
+    JobStateForbids,
+    Node,
+    OverlapPolicy,
+    WorkflowSpec,
+)
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
 from raftsched.state.rules.firing import backfill_slices
@@ -160,3 +169,35 @@ async def test_a_backfill_is_refused_while_that_of_a_predecessor_runs_the_same_t
     await outcomes(sdk, [flow("b")])
     with pytest.raises(JobStateForbids, match="backfill 1 of the replaced job 1"):
         await sdk.create_backfill("report", START - 2 * MINUTE, START)
+
+
+def reporting_after(root: JobSpec, *more: Node) -> WorkflowSpec:
+    report = Node("report", JobSpec("report"), depends_on=[root.handler])
+    return WorkflowSpec("w", [Node(root.handler, root), report, *more])
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+async def test_the_backfill_of_a_new_root_repeats_no_tick_in_a_step(api: Api, sdk: Client, is_running: bool) -> None:
+    await outcomes(sdk, [reporting_after(LOAD)])
+    running = lease(api, 60)
+    if not is_running:
+        api.core.succeed(running)
+        assert reports(api) == [60]
+    await outcomes(sdk, [reporting_after(CLEAN)])
+    if is_running:
+        api.core.succeed(running)
+        assert reports(api) == [60]
+    assert reports(api, 60) == [120]
+    await sdk.create_backfill("clean", START, START + 2 * MINUTE)
+    assert after_ticks(api) == [("clean", 0), ("report", 0), ("clean", 60)]
+
+
+async def test_a_step_runs_the_missed_ticks_of_a_deleted_workflow(api: Api, sdk: Client) -> None:
+    load = replace(LOAD, catch_up=CatchUpPolicy.ALL)
+    await outcomes(sdk, [reporting_after(load)])
+    await sdk.pause("load")
+    assert reports(api, 120) == []
+    await outcomes(sdk, [reporting_after(load, Node("mail", JobSpec("mail"), depends_on=["report"]))])
+    await sdk.delete_workflow(1)
+    await sdk.resume("load")
+    assert backfilled(api) == [60, 120]

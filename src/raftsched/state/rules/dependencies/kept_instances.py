@@ -89,9 +89,14 @@ def inherit_ticks(context: ApplyContext, packed_job: bytes) -> None:
     """Makes `begin` check a new successor's ticks, up to the latest that its predecessors have run."""
     job = load(context, packed_job) if context.level >= levels.REMEMBERED_TICKS else None
     if job and job.wait.recurring and (latest_ms := past_ticks.latest_inherited_ms(context, packed_job)):
-        kept = _kept(context, packed_job)
-        kept.dropped_until_ms = max(kept.dropped_until_ms, latest_ms)
-        _save_kept(context, job, kept)
+        check_ticks_until(context, job, latest_ms)
+
+
+def check_ticks_until(context: ApplyContext, job: DependentJob, until_ms: int) -> None:
+    """Makes `begin` check whether a recurring job, or a predecessor, has run a tick up to this time."""
+    kept = _kept(context, job.packed_job)
+    kept.dropped_until_ms = max(kept.dropped_until_ms, until_ms)
+    _save_kept(context, job, kept)
 
 
 def _placed_until_ms(context: ApplyContext, packed_job: bytes, kept: Kept) -> int:

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.dependencies import kept_instances
+from raftsched.state.rules.dependencies import instance_rows, kept_instances
 from raftsched.state.rules.due_index import due_entry
 from raftsched.state.rules.occurrences import catch_up, overlap, overlap_queue, skipped, start_deadline
 from raftsched.state.rules.replacement import instance_transfer, overlap_links, retired, retirement
@@ -112,6 +112,25 @@ def align_ended_schedules(context: ApplyContext, ended: Sequence[EndedSchedule])
         if 0 < one.processed_ms < processed_ms and one.job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
             skipped.record_between(context, one.packed_job, one.job_row, _UPDATED, one.processed_ms, processed_ms)
     return processed_ms
+
+
+def inherit_ticks_of_steps(context: ApplyContext, created: Sequence[int], processed_ms: int) -> None:
+    """Keeps a new workflow's steps from repeating their predecessors' ticks, which a backfill of a new root may bring.
+
+    The ticks that the new roots have taken over are not checked, so they run even if the old steps are deleted first.
+    """
+    if not processed_ms or context.level < levels.REMEMBERED_TICKS:
+        return
+    until_ms, steps = max(processed_ms, context.now_ms), []
+    for packed_job, job_row in retirement.jobs_in_range(context, created[0], len(created)).items():
+        if not retirement.is_recurring(job_row):
+            steps.append(instance_rows.load(context, packed_job))
+        elif job_row[rows.JOB_STATE] in rows.TICKING_STATES:
+            queued_ms = [one.scheduled_for_ms for one in overlap_queue.of_job(context, packed_job)]
+            until_ms = min(until_ms, min([rows.number_at(job_row, rows.JOB_SCHEDULED_FOR), *queued_ms]) - 1)
+    for step in steps:
+        if step and step.wait.recurring:
+            kept_instances.check_ticks_until(context, step, until_ms)
 
 
 def _row(context: ApplyContext, packed_job: bytes) -> bytes:
