@@ -630,7 +630,9 @@ class Model:
         """Whether a recurring job will have no execution for a tick, because it or its upstreams skipped it or are
         gone.
         """
-        is_in_progress = any(one.time_ms == time_ms for one in [*job.unfinished, *job.queued])
+        # Downstreams do not wait for the replay of a job that its retirement has cancelled.
+        awaited = [one for one in (*job.unfinished, *job.queued) if not (job.is_cancelled and one.is_replay)]
+        is_in_progress = any(one.time_ms == time_ms for one in awaited)
         if not job.recurs or is_in_progress or self._has_pending_notification(job, time_ms):
             return False
         if job.is_cancelled:
