@@ -42,6 +42,10 @@ SEEDS = {
     6007: "",
     7053: "close_circuits switch_streaks",
     8018: "cancel_flow work_as_long_flow",
+    # An error step does not wait for the replay of a pruned upstream.
+    8084: "",
+    # A tenant whose own limit has only a weight stays within the default's concurrency.
+    9001: "",
 }
 # The rare states that seeds must reach.
 REACHED = {4037: {"paced handler", "open breaker"}, 7053: {"open breaker", "spared probe"}}

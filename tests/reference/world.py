@@ -107,6 +107,9 @@ class World:
             self.client.put_limit(
                 LimitScope.TENANT, "*" if "default limit" in features else TENANT, concurrency=TENANT_LIMIT
             )
+            if {"default limit", "inherited limit"} <= features:
+                # A tenant's own limit keeps the default's concurrency, unless it sets one.
+                self.client.put_limit(LimitScope.TENANT, TENANT, weight=2)
             self.newest_record = next(self.client.audit(page_size=1)).id
 
     def call(self, service: str, method: str, request: Message) -> Any:
