@@ -73,10 +73,7 @@ def lost_problem(step: JournalEntry) -> str:
 
 def received(reader: Reads, journal: StoredJournal) -> set[bytes]:
     """Returns the hashed names of the signals that the journal's waits have returned."""
-    if (family := families.of_execution(reader, journal.execution)) is None:
-        return set()
-    prefix = families.own_key(family.id, families.RECEIVED)
-    return {key.removeprefix(prefix) for key in families.scan_keys(reader, prefix)}
+    return set(signal_rows.received(reader, families.of_execution(reader, journal.execution)))
 
 
 def forgotten_signals(

@@ -61,10 +61,12 @@ def received_key(family: Family, name: str) -> bytes:
     return families.own_key(family.id, families.RECEIVED) + hashed(name)
 
 
-def consumed(reader: Reads, family: Family) -> set[bytes]:
-    """Returns the hashed names of the signals that a wait has returned, and that nobody has sent again since."""
+def received(reader: Reads, family: Family | None) -> dict[bytes, bool]:
+    """Returns the hashed names of the signals that a wait has returned, each with whether it was sent again since."""
+    if family is None:
+        return {}
     prefix = families.own_key(family.id, families.RECEIVED)
-    return {key.removeprefix(prefix) for key, value in families.scan(reader, prefix) if value != SENT_AGAIN}
+    return {key.removeprefix(prefix): value == SENT_AGAIN for key, value in families.scan(reader, prefix)}
 
 
 def exists(reader: Reads, key: bytes) -> bool:

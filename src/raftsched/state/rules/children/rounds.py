@@ -99,7 +99,8 @@ def _with_payload(context: ApplyContext, execution_key: bytes, execution_row: by
 
 def _pass_signals(context: ApplyContext, family: Family, journal: StoredJournal, execution_row: bytes) -> None:
     """Forgets the signals that the old round has consumed, and lets the others count for the new payload."""
-    writer, table, consumed = context.writer, context.tables.families, signal_rows.consumed(context.writer, family)
+    writer, table = context.writer, context.tables.families
+    consumed = {name for name, is_sent_again in signal_rows.received(writer, family).items() if not is_sent_again}
     own, next_own = (families.key_of(families.SIGNAL, family.job, owner) for owner in (family.id, journal.id))
     for name, key, _ in list(replay_choices.signals_of(writer, family.execution, execution_row)):
         if name in consumed:
