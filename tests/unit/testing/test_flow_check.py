@@ -209,6 +209,68 @@ def test_a_changed_signature_or_result_type_fails(cluster: LocalCluster) -> None
         assert word in problem.error
 
 
+def shop(refund: Callable[..., None], name: str = "refund") -> App:
+    """Its flows name their cleanups in their first round, and wait in the second."""
+
+    def flow(ctx: Context) -> None:
+        if ctx.json() is not None:
+            for number in range(3):
+                ctx.on_cancel(f"mail-{number}", JobSpec("mail", queue="other", payload=bytes(600_000)))
+            ctx.on_cancel("refund", JobSpec("refund", payload=b'{"order": 7}'))
+            if ctx.json():
+                ctx.on_cancel("refund", None)
+            ctx.continue_as_new(JobSpec("flow", payload=b"null"))
+        ctx.wait(signal="paid")
+
+    (app := app_with(flow)).task(name=name)(refund)
+    return app
+
+
+def test_a_cleanup_that_no_longer_fits_its_task_fails(cluster: LocalCluster) -> None:
+    def refund(order: int) -> None: ...
+    def with_reason(order: int, reason: str) -> None: ...
+    def with_default(order: int, reason: str = "") -> None: ...
+
+    cluster.add_worker(shop(refund))
+    named, _withdrawn = (cluster.client.create("flow", payload=number).id for number in (0, 1))
+    cluster.run_until_idle()
+    assert check(cluster, shop(with_default)) == FlowCheck(2, [])
+    for new, words in ((shop(with_reason), "does not fit refund"), (shop(refund, "repay"), "has no handler refund")):
+        (problem,) = check(cluster, new).problems
+        assert (problem.job_ids, problem.would_fail) == ([named], True)
+        assert words in problem.error
+
+
+def test_a_cleanup_that_stays_in_an_abandoned_queue_is_named(cluster: LocalCluster) -> None:
+    def flow(ctx: Context) -> None:
+        ctx.on_cancel("undo", JobSpec("checked.child", queue="old"))
+        waits(ctx)
+
+    start(cluster, flow)
+    assert "cleanup checked.child stays in the queue old" in problem_of(cluster, flow).error
+    assert check(cluster, app_with(flow, queues=["default", "old"])) == PASSED
+
+
+def test_an_unread_signal_that_no_longer_fits_its_type_fails(cluster: LocalCluster) -> None:
+    def expecting(kind: Any) -> Handler:
+        def flow(ctx: Context) -> None:
+            if ctx.json():
+                ctx.sleep(60)
+            ctx.wait(signal="paid", kind=kind)
+            effect("after the wait")
+
+        return flow
+
+    start(cluster, expecting(int), 4)
+    woken, early, fitting, _unsignalled = sorted(job.id for job in cluster.jobs())
+    for job, value in ((woken, 7), (early, 7), (fitting, [7])):
+        cluster.client.signal(job, "paid", value)
+    assert check(cluster, app_with(expecting(int | list[int]))) == FlowCheck(4, [])
+    problem = problem_of(cluster, expecting(list[int]))
+    assert (sorted(problem.job_ids), problem.would_fail) == ([woken, early], True)
+    assert "the wait for the signal 'paid' got a value that does not fit" in problem.error
+
+
 def test_a_flow_that_stays_in_an_abandoned_queue_is_named(cluster: LocalCluster) -> None:
     start(cluster, waits)
     problem = problem_of(cluster, waits, queues=["orders"])

@@ -116,6 +116,12 @@ def wait_command(request: child_pb2.CheckWaitRequest) -> command_pb2.Command:
     return command_pb2.Command(check_wait=wait)
 
 
+def check_unused(request: child_pb2.GetJournalRequest) -> None:
+    if request.signals and not request.unused:
+        raise InvalidField("needs `unused`", field="signals")
+    _check_at_most(len(request.signals), limits.SIGNALS_MAX, "names", "signals")
+
+
 def _check_sleep(request: child_pb2.CheckWaitRequest) -> None:
     if request.signal != sleeps.SIGNAL:
         raise InvalidField(f"is only for a wait for the signal {sleeps.SIGNAL}", field="sleep")

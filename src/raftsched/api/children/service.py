@@ -20,7 +20,7 @@ from raftsched.state.machine import TOKEN_POSITION_BITS
 from raftsched.state.queries.children import find_signal, is_being_cancelled, list_children, trace_to_inherit
 from raftsched.state.queries.executions import get_execution
 from raftsched.state.queries.jobs import get_job
-from raftsched.state.queries.journal import list_entries
+from raftsched.state.queries.journal import list_entries, list_unused
 from raftsched.state.queries.replay_preview import preview_replay
 from raftsched.state.results import JournalAmended, Repeated, Signalled, Spawned, WaitChecked
 from raftsched.store import id_columns
@@ -110,6 +110,7 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
         self, request: child_pb2.GetJournalRequest, context: RpcContext
     ) -> child_pb2.GetJournalResponse:
         check_id(request.execution_id, "execution_id")
+        commands.check_unused(request)
         paging = Paging(request, Listing.JOURNAL, id_columns.pack_ids([request.execution_id]))
         start = request.start if paging.position is None else paging.position
         if start >= 1 << 32:
@@ -117,9 +118,12 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
         request.read.min_index = max(request.read.min_index, request.token >> TOKEN_POSITION_BITS)
 
         def read(view: View) -> child_pb2.GetJournalResponse:
-            page = list_entries(
-                view, request.execution_id, start=start, limit=paging.limit, with_counts=not request.token
-            )
+            if request.unused:
+                page = list_unused(view, request.execution_id, request.signals, start=start, limit=paging.limit)
+            else:
+                page = list_entries(
+                    view, request.execution_id, start=start, limit=paging.limit, with_counts=not request.token
+                )
             return child_pb2.GetJournalResponse(
                 entries=page.entries,
                 next_page_token=paging.token(page.next_start),

@@ -7,7 +7,7 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
 from types import GeneratorType
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from raftsched.client.attempt.children import Children
 from raftsched.client.attempt.dedup import Calls
@@ -27,6 +27,9 @@ from raftsched.client.tasks.task import TaskCall
 from raftsched.client.types.values import JobSpec
 from raftsched.v1 import child_pb2, job_pb2
 from raftsched.v1.child_pb2 import JournalEntry
+
+if TYPE_CHECKING:
+    from raftsched.client.tasks.codec import Codec
 
 # The limits of one SpawnChildrenRequest; see child.proto.
 PAGE_JOBS = 1_000
@@ -73,6 +76,8 @@ class Family:
         self._after_spawn = 0
         # The number of waits that got an outcome, by the fields of their identity that follow `repeat`.
         self._waits: dict[tuple[int, bool, tuple[str, ...]], int] = {}
+        # For the check of flows: the codecs of the waits that have a `kind`, by signal.
+        self.signal_codecs: dict[str, Codec] = {}
         self._patches: dict[str, bool] = {}
         # The number of calls of `on_cancel`, by name.
         self._cleanups: Counter[str] = Counter()
@@ -138,7 +143,7 @@ class Family:
             with checking():
                 if not signal:
                     raise InvalidField("is the type of a signal's value, so it needs `signal`", field="kind")
-                codec = result_codec(kind, f"the wait for the signal {signal!r}")
+                codec = self.signal_codecs[signal] = result_codec(kind, f"the wait for the signal {signal!r}")
         entry = await self._wait(calls, limit, fail_fast, (signal,) if signal else ())
         if not allow_failures and entry.outcome == child_pb2.JOURNAL_OUTCOME_FAILED:
             error = await self._first_failure(calls, entry)

@@ -25,6 +25,7 @@ from raftsched.v1 import child_pb2, dedup_pb2, job_pb2
 
 if TYPE_CHECKING:
     from raftsched.client.async_client import Client
+    from raftsched.client.tasks.codec import Codec
 
 T = TypeVar("T")
 # Calls a blocking function outside the event loop.
@@ -76,6 +77,11 @@ class DryRun:
             self._context.mark_stopped(StopReason.SHUTDOWN)
             task.cancel()
         return self._problem(task.result())
+
+    @property
+    def signal_codecs(self) -> "dict[str, Codec]":
+        """The types that the run's waits have declared, by signal."""
+        return {} if self._context.family is None else self._context.family.signal_codecs
 
     async def ask(self, call: ClientCall[T]) -> T:
         try:

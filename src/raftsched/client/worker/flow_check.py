@@ -6,16 +6,16 @@ import logging
 import re
 import sys
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from raftsched.client.async_client import Client
 from raftsched.client.attempt.dedup import HandlerCalls
-from raftsched.client.errors import ExecutionNotFound, JobNotFound, UnknownName
+from raftsched.client.errors import ExecutionNotFound, JobNotFound, NodeTooOld, UnknownName
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.messages.lease_block import LeaseBlock
@@ -26,9 +26,13 @@ from raftsched.client.worker.app import App
 from raftsched.client.worker.dry_run import DryRun, InThread, Problem
 from raftsched.client.worker.hooks import Hooks
 from raftsched.client.worker.internals import WorkerInternals
+from raftsched.client.worker.stored_values import SignalTypes, arguments_problem
 from raftsched.client.worker.threads import DaemonThreads
-from raftsched.v1 import access_pb2, execution_pb2, job_pb2, worker_pb2
+from raftsched.v1 import access_pb2, child_pb2, execution_pb2, job_pb2, worker_pb2
 from raftsched.v1.execution_pb2 import Execution
+
+if TYPE_CHECKING:
+    from raftsched.client.tasks.codec import Codec
 
 logger = logging.getLogger(__name__)
 
@@ -97,8 +101,8 @@ async def check_flows(
         stack.callback(threads.close)
         calls = HandlerCalls(app.addresses, app.credentials, app.token)
         stack.push_async_callback(calls.close)
-        check = _Check(app, calls, in_thread or threads.run)
-        return await check.run(handlers or ("*",), concurrency, only_own_queues=only_own_queues)
+        check = _Check(app, calls, in_thread or threads.run, handlers or ("*",), only_own_queues=only_own_queues)
+        return await check.run(concurrency)
 
 
 @contextlib.contextmanager
@@ -130,9 +134,15 @@ async def _started(hooks: Hooks) -> AsyncIterator[None]:
 class _Check:
     """One check, on its event loop."""
 
-    def __init__(self, app: App, calls: HandlerCalls, in_thread: InThread) -> None:
+    def __init__(
+        self, app: App, calls: HandlerCalls, in_thread: InThread, patterns: Sequence[str], *, only_own_queues: bool
+    ) -> None:
         self._app = app
+        self._patterns = patterns
+        self._only_own_queues = only_own_queues
         self._handlers = WorkerInternals(app).handlers
+        # Empty if the App has a fallback.
+        self._served = frozenset(self._handlers.hello_names)
         self._calls = calls
         self._in_thread = in_thread
         self._limit_s = as_duration(app.stuck_after, "stuck_after").total_seconds()
@@ -141,14 +151,22 @@ class _Check:
         self._problems: dict[tuple[str, bool, str], FlowProblem] = {}
         # By handler, the number of dry runs that have not ended in time.
         self._hangs: Counter[str] = Counter()
+        # The flows whose dry runs have passed, with only their ids and handlers.
+        self._passed: list[Execution] = []
+        # The types of signals that the dry runs have declared: by execution, and by handler.
+        self._own_types: dict[int, dict[str, Codec]] = {}
+        self._types: defaultdict[str, SignalTypes] = defaultdict(SignalTypes)
 
-    async def run(self, patterns: Sequence[str], concurrency: int, *, only_own_queues: bool) -> FlowCheck:
+    async def run(self, concurrency: int) -> FlowCheck:
         running: set[asyncio.Task[None]] = set()
         try:
-            async for flow in self._listed(frozenset(() if only_own_queues else self._handlers.hello_names)):
-                if any(fnmatchcase(flow.handler, pattern) for pattern in patterns):
-                    running.add(asyncio.create_task(self._check(flow.id)))
-                    await _until_fewer(running, concurrency)
+            async for flow in self._listed():
+                running.add(asyncio.create_task(self._check(flow.id)))
+                await _until_fewer(running, concurrency)
+            await _until_fewer(running, 1)
+            for flow in self._passed:
+                running.add(asyncio.create_task(self._check_unused(flow)))
+                await _until_fewer(running, _CONCURRENCY)
             await _until_fewer(running, 1)
         finally:
             for task in running:
@@ -156,8 +174,12 @@ class _Check:
             await asyncio.gather(*running, return_exceptions=True)
         return FlowCheck(self._flows, sorted(self._problems.values(), key=lambda one: -len(one.job_ids)))
 
-    async def _listed(self, handlers: frozenset[str]) -> AsyncIterator[Execution]:
-        """Yields the flows in the App's queues, and those of these handlers in any queue."""
+    def _concerns_app(self, handler: str, queue: str) -> bool:
+        """Whether a flow or a cleanup is in the App's queues, or is one of its handlers' in any queue."""
+        is_own = queue in self._app.queues or (handler in self._served and not self._only_own_queues)
+        return is_own and any(fnmatchcase(handler, pattern) for pattern in self._patterns)
+
+    async def _listed(self) -> AsyncIterator[Execution]:
         namespace = self._app.served_namespace
         if namespace in ("*", "default"):
             # As for a worker, a token for one namespace decides.
@@ -167,7 +189,7 @@ class _Check:
         wanted = execution_pb2.ExecutionFilter(namespace=namespace, states=_UNFINISHED)
         with contextlib.suppress(UnknownName):
             async for one in self._executions(execution_pb2.ListExecutionsRequest(filter=wanted)):
-                if _will_run_as_flow(one) and (one.queue in self._app.queues or one.handler in handlers):
+                if _will_run_as_flow(one) and self._concerns_app(one.handler, one.queue):
                     yield one
 
     async def _executions(self, request: execution_pb2.ListExecutionsRequest) -> AsyncIterator[Execution]:
@@ -193,6 +215,39 @@ class _Check:
             self._flows += 1
             if problem is not None:
                 self._add(flow.execution, problem)
+            else:
+                self._passed.append(
+                    Execution(id=execution_id, job_id=flow.execution.job_id, handler=flow.execution.handler)
+                )
+
+    async def _check_unused(self, flow: Execution) -> None:
+        """Adds the first problem of the flow's unread signals and cleanups."""
+        types, own = self._types[flow.handler], self._own_types[flow.id]
+        request = child_pb2.GetJournalRequest(execution_id=flow.id, unused=True, signals=types.names_for(own))
+        while True:
+            try:
+                page = await self._read(lambda stubs: stubs.children.GetJournal, request)
+            except (ExecutionNotFound, NodeTooOld):
+                # The flow is gone, or the node is of a release without cleanups.
+                return
+            for entry in page.entries:
+                if problem := types.problem(entry, own) if entry.signal else self._cleanup_problem(entry):
+                    self._add(flow, problem)
+                    return
+            if not page.next_page_token:
+                return
+            request.page_token = page.next_page_token
+
+    def _cleanup_problem(self, cleanup: child_pb2.JournalEntry) -> Problem | None:
+        name, queue = cleanup.handler, cleanup.queue
+        if self._concerns_app(name, queue):
+            if self._served and name not in self._served:
+                return Problem(
+                    f"After a cancel, no worker would run the cleanup: the application has no handler {name}.", True
+                )
+            if queue not in self._app.queues:
+                return _unserved(f"cleanup {name}", queue)
+        return arguments_problem(self._app, cleanup)
 
     def _add(self, flow: Execution, problem: Problem) -> None:
         key = flow.handler, problem.would_fail, re.sub(r"\d+", "", problem.error.partition("\n")[0])
@@ -213,11 +268,10 @@ class _Check:
 
     async def _problem(self, flow: execution_pb2.GetExecutionResponse) -> Problem | None:
         name = flow.execution.handler
-        if (served := self._handlers.hello_names) and name not in served:
+        if self._served and name not in self._served:
             return Problem(f"The application has no handler {name}, so no worker of it would continue.", True)
         if (queue := flow.execution.queue) not in self._app.queues:
-            advice = f"Keep a worker for it until its flows have ended, and give the check --queue {queue} too."
-            return Problem(f"The flow stays in the queue {queue}, which the application does not serve. {advice}")
+            return _unserved("flow", queue)
         if self._hangs[name] < _MAX_HANGS:
             try:
                 dry_run = DryRun(await self._lease(flow), self._calls)
@@ -227,6 +281,9 @@ class _Check:
                 return await dry_run.run(self._handlers.all_for([name])[0], self._in_thread, self._limit_s)
             except TimeoutError:
                 self._hangs[name] += 1
+            finally:
+                self._own_types[flow.execution.id] = dry_run.signal_codecs
+                self._types[name].add(dry_run.signal_codecs)
         return Problem(f"The handler hangs: it has not ended within {self._limit_s:g} s, its App's stuck_after.")
 
     async def _lease(self, flow: execution_pb2.GetExecutionResponse) -> LeaseBlock:
@@ -291,6 +348,11 @@ class _Check:
 
 async def _call(method: Method[Any, Any], request: object, client: Client) -> Any:
     return await ClientRpc(client).call(method, request)
+
+
+def _unserved(subject: str, queue: str) -> Problem:
+    advice = f"Keep a worker for it until its flows have ended, and give the check --queue {queue} too."
+    return Problem(f"The {subject} stays in the queue {queue}, which the application does not serve. {advice}")
 
 
 def _will_run_as_flow(execution: Execution) -> bool:

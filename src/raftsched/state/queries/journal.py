@@ -1,14 +1,17 @@
 """Reads an execution's journal; see state/rules/children/journal.py."""
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
+from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionNotFound
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.executions import families, journals
+from raftsched.store.executions import families, journals, signal_rows
 from raftsched.store.executions.families import Counts
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.v1.child_pb2 import (
+    JOURNAL_ENTRY_TYPE_CLEANUP,
     JOURNAL_ENTRY_TYPE_SPAWN,
     JOURNAL_ENTRY_TYPE_STEP,
     JOURNAL_ENTRY_TYPE_WAIT,
@@ -20,7 +23,7 @@ from raftsched.v1.child_pb2 import (
     JournalEntry,
     StepError,
 )
-from raftsched.v1.execution_pb2 import JournalSummary
+from raftsched.v1.execution_pb2 import JournalSummary, ResultEncoding
 from raftsched.v1.job_pb2 import ChildCounts
 
 _PAGE_BYTES = 1024 * 1024
@@ -63,6 +66,40 @@ def list_entries(view: View, execution: int, *, start: int = 0, limit: int, with
                 _count(entry, families.spawns(view, family.id, entry.after_spawn, entry.through_spawn))
     following = entries[-1].position + 1 if entries else journal.length
     return JournalPage(entries, following if following < journal.length else None, summary_of(view, execution))
+
+
+def list_unused(view: View, execution: int, signals: Sequence[str], *, start: int, limit: int) -> JournalPage:
+    """Like `list_entries`, for GetJournalRequest.unused."""
+    if (execution_row := ExecutionReader(view).get(keys.pack_id(execution))) is None:
+        raise ExecutionNotFound(field="execution_id", execution_id=str(execution))
+    job, family = rows.number_at(execution_row, rows.EXECUTION_JOB), families.of_execution(view, execution)
+    received = signal_rows.received(view, family)
+    unread = (name for name in signals if families.hashed(name) not in received)
+    came = [seen for name in unread if (seen := signal_rows.find(view, job, family, name))]
+    upload = family and families.named_cleanups(view, family.id)
+    pages = [*families.scan_keys(view, families.key_of(families.PAGE, upload.id))] if upload else []
+    items: list[signal_rows.Seen | bytes] = [*came, *pages]
+    entries, size_bytes = list[JournalEntry](), 0
+    for position, item in enumerate(items[start:], start):
+        if len(entries) == limit or size_bytes >= _PAGE_BYTES:
+            return JournalPage(entries, position, None)
+        entries.append(_cleanup_entry(view, item) if isinstance(item, bytes) else _signal_entry(view, item))
+        size_bytes += len(entries[-1].value)
+    return JournalPage(entries, None, None)
+
+
+def _cleanup_entry(view: View, page_key: bytes) -> JournalEntry:
+    page = view.get(view.tables.families, page_key) or b""
+    create = command_pb2.Command.FromString(page[keys.ID_BYTES :]).create_jobs
+    profile = command_pb2.Profile.FromString(create.profiles[0])
+    payload = create.jobs[0].payload if create.jobs else create.packed.payloads[0]
+    return JournalEntry(type=JOURNAL_ENTRY_TYPE_CLEANUP, handler=profile.handler, queue=profile.queue, value=payload)
+
+
+def _signal_entry(view: View, seen: signal_rows.Seen) -> JournalEntry:
+    stored = signal_rows.value_at(view, seen.key)
+    encoding = ResultEncoding.Name(stored[0])
+    return JournalEntry(type=JOURNAL_ENTRY_TYPE_WAIT, signal=seen.name, value=stored[1:], encoding=encoding)
 
 
 def _undo_replay(view: View, execution: int, entry: JournalEntry, died_ms: int, *, is_last: bool) -> None:

@@ -288,6 +288,12 @@ def put_spawn(writer: Writer, spawn: Spawn) -> None:
     writer.put(writer.tables.families, own_key(spawn.family, SPAWN, spawn.number), value)
 
 
+def named_cleanups(reader: Reads, family: int) -> Upload | None:
+    """Returns the upload whose pages are the cleanups that have not started."""
+    value = reader.get(reader.tables.families, own_key(family, CLEANUPS))
+    return Upload.unpack(value) if value else None
+
+
 def cleanup_spawn(reader: Reads, family: Family) -> Spawn | None:
     """Returns the cleanups of a cancelled parent, if it has any."""
     last = get_spawn(reader, family.id, family.spawns) if family.cancelled and family.spawns else None

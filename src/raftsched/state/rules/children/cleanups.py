@@ -52,7 +52,7 @@ def name(context: ApplyContext, command: command_pb2.SetCleanup) -> Family | Non
     if stored and stored.entry.outcome == JOURNAL_OUTCOME_DONE:
         return None
     family = parents.family_for(context, execution, execution_row)
-    upload = _named(context, family.id) or Upload(context.token, 0, 0)
+    upload = families.named_cleanups(context.writer, family.id) or Upload(context.token, 0, 0)
     page_key = families.key_of(families.PAGE, upload.id) + families.hashed(command.name)
     others = upload.size - writer.cursor(context.tables.families).set_key(page_key)
     run.check_room()
@@ -104,7 +104,7 @@ def on_cancelled(context: ApplyContext, cancelled: ExecutionBatch) -> None:
     writer, ids = context.writer, sorted(cancelled.ids.tolist())
     stopping = set(ids_with_rows(writer.cursor(context.tables.key_holders), key_holders.HANDLER, ids))
     for execution, family in families.among_executions(writer, ids):
-        if family.children or execution in stopping or _named(context, family.id):
+        if family.children or execution in stopping or families.named_cleanups(context.writer, family.id):
             _wind_down(context, family.id)
         stopping.discard(execution)
     for execution, job in zip(cancelled.ids.tolist(), cancelled["job"].tolist(), strict=True) if stopping else ():
@@ -115,7 +115,7 @@ def on_cancelled(context: ApplyContext, cancelled: ExecutionBatch) -> None:
 def _wind_down(context: ApplyContext, family_id: int) -> Family:
     """Seals the cleanups, or corrects their number. Returns the family as it is then."""
     writer, family = context.writer, families.get(context.writer, family_id)
-    sealed, upload = families.cleanup_spawn(writer, family), _named(context, family_id)
+    sealed, upload = families.cleanup_spawn(writer, family), families.named_cleanups(context.writer, family_id)
     if upload and (upload.size or sealed):
         number, before = (sealed.number, sealed.total) if sealed else (family.spawns + 1, 0)
         families.put(writer, family := family._replace(spawns=number, children=family.children - before + upload.size))
@@ -153,7 +153,7 @@ def recheck(context: ApplyContext, family_id: int) -> None:
 
 def _start(context: ApplyContext, family: Family, sealed: Spawn) -> None:
     """Harmless to repeat."""
-    if (upload := _named(context, family.id)) is None:
+    if (upload := families.named_cleanups(context.writer, family.id)) is None:
         return
     context.writer.delete(context.tables.families, _upload_key(family.id))
     spawning.create_later(context, family.id, sealed.number, upload)
@@ -181,7 +181,7 @@ def reopen_before(context: ApplyContext, journal: int, forgotten: JournalEntry) 
 def on_replayed(context: ApplyContext, dead_letter: int, left: Family, replay: int) -> None:
     """Lets the replay's cleanups wait for the dead letter's handler, and for the children of a family it has left."""
     writer, family = context.writer, families.of_execution(context.writer, replay)
-    if family is None or not _named(context, family.id):
+    if family is None or not families.named_cleanups(context.writer, family.id):
         return
     if family.id != left.id or any(key_holders.handlers_of(writer, dead_letter)):
         winding_down.begin(writer, dead_letter, winding_down.Owners(left.id * (family.id != left.id), family.id))
@@ -189,7 +189,7 @@ def on_replayed(context: ApplyContext, dead_letter: int, left: Family, replay: i
 
 def hand_over(context: ApplyContext, family: Family, successor: Family) -> None:
     """Gives the cleanups to the flow's next family, and stores that if there are any."""
-    if upload := _named(context, family.id):
+    if upload := families.named_cleanups(context.writer, family.id):
         parents.keep(context, successor)
         context.writer.delete(context.tables.families, _upload_key(family.id))
         context.writer.put(context.tables.families, _upload_key(successor.id), upload.pack())
@@ -197,13 +197,8 @@ def hand_over(context: ApplyContext, family: Family, successor: Family) -> None:
 
 def discard(context: ApplyContext, family: int) -> None:
     """Call before the family's rows are deleted."""
-    if upload := _named(context, family):
+    if upload := families.named_cleanups(context.writer, family):
         spawning.discard(context, _upload_key(family), upload)
-
-
-def _named(context: ApplyContext, family: int) -> Upload | None:
-    value = context.writer.get(context.tables.families, _upload_key(family))
-    return Upload.unpack(value) if value else None
 
 
 def _upload_key(family: int) -> bytes:
