@@ -18,7 +18,7 @@ earlier row of that key keeps waiting. A cancel by key counts as a row with that
 
 Rows may also name one job in different ways, as a signal by its id and a cancel by its key do. Only the cluster can
 tell, so `_overtaken` keeps the order of all of a handler's rows that might. A signal for which its flow is not ready
-is *held*, and only later signals wait behind it; see held_signals.py.
+is *held*, and only later signals wait behind it; see signal_lines.py.
 
 The changes of named schedules keep their order too; see schedule_order.py. A save or a removal also deletes the earlier
 changes of its schedules that are set aside, whose retry would undo it. A change needs no `memory`: no later change is
@@ -51,7 +51,6 @@ from raftsched.client.errors import (
     NodeTooOld,
     PermissionDenied,
     RaftschedError,
-    SignalConflict,
     Unauthenticated,
     Unavailable,
 )
@@ -59,23 +58,16 @@ from raftsched.client.internal.blocking_rpc import BlockingRpc
 from raftsched.client.internal.stored_jobs import create_each, stored_key, stored_message
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.sync import SyncClient
-from raftsched.client.tasks.signals import find_jobs
 from raftsched.outbox import schedule_order, time_limits
 from raftsched.outbox.cancel_rows import cancel_of, is_cancel, key_of
-from raftsched.outbox.dead_letters import deliver_cancel, find_receivers
+from raftsched.outbox.dead_letters import deliver_cancel
 from raftsched.outbox.held_signals import (
-    HELD,
-    REPEATED,
-    TAKEN,
-    Flow,
     Waiting,
     is_held,
-    is_past,
-    payload_digest,
-    read_flow,
 )
 from raftsched.outbox.schedule_rows import Mark, is_schedule, request_of
-from raftsched.outbox.signal_rows import Addressed, addressed_of, has_same_receiver, is_addressed, is_signal
+from raftsched.outbox.signal_lines import Turn
+from raftsched.outbox.signal_rows import Addressed, has_same_receiver, is_addressed, is_signal
 from raftsched.outbox.table import ROUND_BYTES, Backlog, Claimed, SetAside, Table, ids_that_fit, now_ms
 
 logger = logging.getLogger(__name__)
@@ -105,7 +97,6 @@ _CANCEL_IN_DOUBT = (
     " key's present jobs are to be cancelled."
 )
 _REPLACED = "row %d of the outbox is deleted, because row %d changes the same schedule; it was set aside with: %s"
-_CONFLICT = "row %d of the outbox waits until job %d continues as new or ends, because its signal %r has another value"
 _NO_ROW_ID = (1 << 63) - 1
 
 
@@ -325,118 +316,26 @@ class Relay:
                 yield self._take_turn(row, waiting)
 
     def _take_turn(self, row: Claimed, waiting: Waiting) -> _Round:
-        """Tries a row. If it leaves its line, the next row of that line becomes due."""
         waiting.remove(row)
-        done = self._deliver(row, waiting)
+        turn = Turn(self._table, self._client, waiting, now_ms(), self._claim_ms, self._memory_ms)
+        try:
+            is_done = turn.deliver(row, partial(self._send_receiver, waiting))
+        except RaftschedError as error:
+            done = self._settle([row], {row: error}, {})
+        else:
+            done = self._settle([row] if is_done else [], {}, {})
         if done.error:
             waiting.add(row._replace(error=_error_text(done.error)))
-        if is_held(row):
-            line = waiting.line(addressed_of(row))
-            if not line or line[0].row.id > row.id:
-                later = map(addressed_of, filter(is_held, self._claimed_before(_NO_ROW_ID, {row.handler}, row.id)))
-                if first := next(itertools.chain(line, (one for one in later if waiting.line(one) is line)), None):
-                    self._table.hold(first.row, first.row.error or HELD, now_ms())
+        turn.wake_next(row, self._claimed_before(_NO_ROW_ID, {row.handler}, row.id))
         return done
 
-    def _deliver(self, row: Claimed, waiting: Waiting) -> _Round:
-        try:
-            addressed = self._pinned(addressed_of(row), waiting)
-            if addressed and not addressed.request.id:
-                addressed = self._choose(addressed, waiting)
-            if not addressed or self._waits_in_line(addressed, waiting):
-                return _Round(0, None)
-            try:
-                BlockingRpc(self._client).run(addressed.deliver)
-            except SignalConflict as conflict:
-                flow = self._flow(addressed.request.id)
-                is_repeat = "equal" in conflict.metadata and not flow.has_looped
-                if not flow.has_ended and now_ms() - row.first_claimed_ms < self._memory_ms:
-                    if not (is_repeat or flow.has_looped or row.error == TAKEN):
-                        logger.warning(_CONFLICT, row.id, addressed.request.id, addressed.request.signal)
-                    self._hold(addressed, flow, waiting, REPEATED if is_repeat else TAKEN)
-                    return _Round(0, None)
-                if not is_repeat:
-                    raise
-        except RaftschedError as error:
-            return self._settle([row], {row: error}, {})
-        return self._settle([row], {}, {})
-
-    def _pinned(self, addressed: Addressed, waiting: Waiting) -> Addressed | None:
-        """Returns the row with its `last_job_id`, or None if another relay has finished it meanwhile."""
-        if addressed.last_job_id:
-            return addressed
-        row = addressed.row
-        earlier = [one for one in waiting.others_before(row) if addressed.follows(one, _order_key(one))]
+    def _send_receiver(self, waiting: Waiting, addressed: Addressed) -> None:
+        """Sends the earlier rows that decide what the lookup finds. Raises the error of one that keeps waiting."""
+        earlier = [one for one in waiting.others_before(addressed.row) if addressed.follows(one, _order_key(one))]
         if error := self._send_jobs(earlier).error:
             raise error
         for one in earlier:
             waiting.remove(one)
-        job_ids = BlockingRpc(self._client).run(partial(find_receivers, row.handler, addressed.lookup))
-        return self._pin(addressed, job_ids[-1], self._digest(job_ids[-1]) if job_ids[1:] else "")
-
-    def _digest(self, job_id: int) -> str:
-        return BlockingRpc(self._client).run(partial(payload_digest, job_id))
-
-    def _pin(self, addressed: Addressed, job_id: int, digest: str = "") -> Addressed | None:
-        job = self._table.pin(addressed.row, addressed.pinned_to(job_id, digest))
-        return None if job is None else addressed_of(addressed.row._replace(job=job))
-
-    def _choose(self, signal: Addressed, waiting: Waiting) -> Addressed | None:
-        """Pins a signal to one of its key's two jobs. Returns None if the row is held or gone.
-
-        The newer job cannot begin before the older one ends, so it loses nothing while the choice is open.
-        """
-        row, job_id, name = signal.row, signal.last_job_id, signal.request.signal
-        try:
-            oldest_id = BlockingRpc(self._client).run(partial(find_jobs, row.handler, signal.lookup))[0]
-        except JobNotFound:
-            oldest_id = job_id
-        if oldest_id < job_id:
-            flow = self._flow(oldest_id)
-            earlier = (one.request.signal for one in waiting.held_before(row) if has_same_receiver(one.row, row))
-            if name in flow.awaited and flow.awaited.isdisjoint(earlier):
-                return self._pin(signal, oldest_id)
-            if name in flow.awaited or not is_past(flow, name, self._client):
-                self._hold(signal, flow, waiting)
-                return None
-        if self._digest(job_id) != signal.request.request_id:
-            # A send has replaced the arguments, which would have made the job forget the signal.
-            self._table.delete([row])
-            return None
-        return self._pin(signal, job_id)
-
-    def _waits_in_line(self, addressed: Addressed, waiting: Waiting) -> bool:
-        """Holds a pinned signal if an earlier one to its job is held, unless the flow needs this one first."""
-        row, name = addressed.row, addressed.request.signal
-        if not (is_signal(row) and (firsts := waiting.firsts_before(addressed))):
-            return False
-        if name in firsts:
-            # The row stays claimed until its turn comes. If a relay dies before it wakes the row, the claim expires.
-            if not is_held(row):
-                self._table.hold(row, HELD, now_ms() + self._claim_ms)
-            waiting.add(row._replace(error=HELD))
-            return True
-        flow = self._flow(addressed.request.id)
-        if name in flow.awaited and flow.awaited.isdisjoint(firsts):
-            return False
-        # A mere repeat holds nothing back from a flow that goes on without looping: it may poll for the later signal.
-        if not flow.has_looped and all(
-            first.error == REPEATED and (flow.awaited or is_past(flow, taken, self._client))
-            for taken, first in firsts.items()
-        ):
-            return False
-        self._hold(addressed, flow, waiting)
-        return True
-
-    def _flow(self, job_id: int) -> Flow:
-        return BlockingRpc(self._client).run(partial(read_flow, job_id))
-
-    def _hold(self, signal: Addressed, flow: Flow, waiting: Waiting, reason: str = HELD) -> None:
-        """Leaves the row for the next poll. A suspended flow may take days, so its rows are tried ever less often."""
-        time_ms = now_ms()
-        pause_ms = min((time_ms - signal.row.first_claimed_ms) // 100, self._claim_ms) if flow.awaited else 0
-        self._table.hold(signal.row, reason, time_ms + pause_ms)
-        waiting.add(signal.row._replace(error=reason))
 
     def _send_jobs(self, claimed: Sequence[Claimed]) -> _Round:
         """Sends the claimed rows, each after the earlier rows of its job key. Raises the error of an outage."""
