@@ -24,8 +24,9 @@ from raftsched.state.queries.executions import ExecutionRecord, attempts_of
 from raftsched.state.queries.handovers import retry_job_of
 from raftsched.state.queries.occurrences import has_missed_deadline
 from raftsched.store import keys, rows
-from raftsched.store.executions import journals
+from raftsched.store.executions import families, journals
 from raftsched.store.executions.families import NEVER_MS
+from raftsched.store.executions.table import ExecutionReader
 from raftsched.v1 import job_pb2
 from raftsched.v1.explain_pb2 import Explanation
 
@@ -147,7 +148,7 @@ def _awaiting_retry(
     return make_explanation(
         "BACKOFF",
         f"{subject} is between two tries; {_failed_try(ctx, record)}"
-        if row.flags & rows.FAILING_STEP and row.attempt > row.failures
+        if families.may_be_suspended(ExecutionReader(ctx.view).get(keys.pack_id(record.id)) or b"")
         else f"{subject} failed attempt {row.failures} of {settings.max_attempts}: {error_line(row.error)}",
         f"the next attempt is due {when}" + (retry and "; if the cause is fixed, retry it now"),
         retry or f"execution get {record.id}",
