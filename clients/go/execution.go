@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -52,6 +53,10 @@ type Execution struct {
 	ctx context.Context
 	// stop cancels ctx. It is nil until the lease has a slot.
 	stop context.CancelCauseFunc
+	// notice ends with ctx, or earlier by notify. Cancelled makes both, once.
+	notice     context.Context
+	notify     context.CancelFunc
+	noticeOnce sync.Once
 	// given is the context that the handler's function gets.
 	given context.Context
 	// running is the context that the outermost middleware gets.
@@ -82,6 +87,14 @@ func (e *Execution) Client() *Client { return e.client }
 // Draining returns a channel that is closed as soon as the worker begins to stop. The handler then has [Worker.Grace]
 // until its context ends. A long handler should report its progress and return [Snooze], to continue on another worker.
 func (e *Execution) Draining() <-chan struct{} { return e.draining }
+
+// Cancelled returns a channel that is closed as soon as the worker stops the handler. Usually the handler's context ends
+// at the same time. But in a cancelled flow with a cleanup, that waits for the steps in progress; see
+// [Execution.OnCancel]. A long step can watch the channel, and return where that is safe.
+func (e *Execution) Cancelled() <-chan struct{} {
+	e.noticeOnce.Do(func() { e.notice, e.notify = context.WithCancel(e.ctx) })
+	return e.notice.Done()
+}
 
 // Progress reports the handler's progress, for display and for the next attempt. The value must encode to at most 4 KiB
 // of JSON. The dashboard shows a numeric value with a total above 0 as a bar. The call never blocks: the worker sends

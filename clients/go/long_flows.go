@@ -24,7 +24,8 @@ var nextRound = callID{entryType: waitEntry, name: "the next round"}
 //
 //	err := e.OnCancel(ctx, "refund", Refund.Spec(order))
 //
-// From then on, a cancel ends the handler's context only after the steps in progress, or after 570 s.
+// From then on, a cancel ends the handler's context only after the steps in progress, or after 570 s. Those
+// learn of it from [Execution.Cancelled].
 //
 // Like a wait, the call must not overlap with another. It is sent even if ctx has ended. Any error ends the run, so that
 // no step follows without its cleanup.
@@ -70,6 +71,8 @@ func (e *Execution) stopAfterTries(cause error) {
 		e.stop(cause)
 	} else if f.stopping == nil && e.ctx.Err() == nil {
 		f.stopping = cause
+		e.Cancelled()
+		e.notify()
 		limit := time.AfterFunc(longestFinish, func() { e.stop(cause) })
 		context.AfterFunc(e.ctx, func() { limit.Stop() })
 	}

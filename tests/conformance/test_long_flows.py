@@ -146,6 +146,26 @@ async def test_a_stop_cuts_off_no_step_before_its_cleanup(
 
 
 @rule("J21")
+async def test_a_step_learns_of_a_cancel_and_still_precedes_the_cleanup(world: World, interpreter: list[str]) -> None:
+    refund = world.define(ask("undo"))
+    charge = CHARGE | {"body": [ask("begun"), block("notice")]}
+    async with world.worker(interpreter):
+        flow = await world.start(on_cancel("refund", refund.name), charge, step("ship"), **held("charge"))
+        await flow.has_asked("begun")
+        execution = await flow.execution()
+        await outlast_a_started_report(world)
+        assert flow.asked == ["begun"]
+        await cancel(flow)
+        await flow.has_asked("charge")
+        await outlast_a_started_report(world)
+        assert refund.asked == []
+        await flow.answer_together(charge="charged")
+        await refund.has_asked("undo")
+        outcomes = {entry.name: entry.outcome async for entry in world.client.journal(execution.id)}
+        assert (outcomes["charge"], "ship" in flow.asked) == ("DONE", False)
+
+
+@rule("J21")
 async def test_a_cancel_cuts_off_the_step_of_a_flow_without_a_cleanup(world: World, interpreter: list[str]) -> None:
     async with world.worker(interpreter):
         flow = await world.start(CHARGE | {"heeds": True}, **held("charge"), retry=RetryPolicy(max_attempts=1))

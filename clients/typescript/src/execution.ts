@@ -115,6 +115,14 @@ export class Execution {
   }
 
   /**
+   * Like `signal`, but it aborts at once in a cancelled flow with a cleanup too, where `signal` waits for the steps in
+   * progress. A long step can watch it, and end where that is safe.
+   */
+  get cancelled(): AbortSignal {
+    return this.#attempt.cancelled;
+  }
+
+  /**
    * Aborts as soon as the worker begins to stop. The handler may use the grace period, or save its progress and throw
    * the signal's reason: that is a Snooze, so another worker continues at once.
    */
@@ -332,7 +340,7 @@ export class Execution {
    * Names a job that starts as a child if the execution is cancelled, once the handler and the other children have
    * stopped. Another job under the same name replaces it, and `null` withdraws it. Name a cleanup before the step that
    * it undoes, since a cancel may come during that step. From then on, a cancel aborts `signal` only after the steps
-   * in progress, or after 570 s.
+   * in progress, or after 570 s. Those learn of it from `cancelled`.
    *
    * Like a wait, the call must not overlap with another. Any error ends the run, so that no step follows without its
    * cleanup.
@@ -383,6 +391,7 @@ function jobFor(task: Task<unknown>, payload: unknown, options: SendOptions): Ne
 /** The part of an attempt that the handler and the worker share. */
 export interface AttemptState {
   readonly signal: AbortSignal;
+  readonly cancelled: AbortSignal;
   readonly draining: AbortSignal;
   readonly progress?: ProgressReport;
   /** Whether the handler's outcome is decided. Error hooks run after that. */

@@ -196,6 +196,8 @@ func (r *run) act(ctx context.Context, a action) (err error) {
 			return err
 		}
 		return r.branch(ctx, a, applies)
+	case "notice":
+		<-r.e.Cancelled()
 	case "watch":
 		ended := make(chan error, 1)
 		go func() { ended <- (&run{e: r.e, flow: r.flow}).run(ctx, a.Body) }()

@@ -11,6 +11,7 @@ without empty ones. It serves the queue in QUEUE.
 | step | runs "body" and asks for its "id", in the step "name" | the answer |
 | step, with "tries" | the same, with a retry policy of that many attempts and a first backoff of "ms" | the answer |
 | step, with "heeds" | the same, but stops waiting for the answer when its context ends or its signal aborts | |
+| notice | waits until the SDK says that the execution is cancelled | |
 | watch | runs "body", and returns an error as soon as the context ends or the signal aborts | |
 | sleep | sleeps for "ms", with any "name"; with "until", until the time that is "ms" from now | |
 | dedup | asks for its "id", under the default deduplication key | |
@@ -163,6 +164,8 @@ class Run:
             case "if" | "patch" as verb:
                 holds = self._notes[-1] == name if verb == "if" else await context.apatched(name)
                 await self.run(body if holds else otherwise)
+            case "notice":
+                await asyncio.to_thread(context.cancelled.wait)
             case "watch":
                 await self.run(body)
             case "parallel":

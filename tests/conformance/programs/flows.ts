@@ -131,6 +131,8 @@ class Run {
         return this.run(this.#notes.at(-1) === name ? body : otherwise);
       case "patch":
         return this.run((await execution.patched(name)) ? body : otherwise);
+      case "notice":
+        return execution.cancelled.aborted || once(execution.cancelled, "abort");
       case "watch":
         return this.#unlessAborted(this.run(body));
       case "collect":

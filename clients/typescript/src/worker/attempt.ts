@@ -48,8 +48,8 @@ export class Attempt implements AttemptState {
   /** The controllers are made at their first use, because one costs as much as the rest of a short execution. */
   #stop?: AbortController;
   #drain?: AbortController;
-  /** Stops the flow's calls and pauses. Unlike the handler's signal, it never waits for the tries in progress. */
-  #stopFlow?: AbortController;
+  /** Also stops a flow's calls and pauses. Unlike the handler's signal, it never waits for the tries in progress. */
+  #cancel?: AbortController;
 
   constructor(
     { batch, states, firstSerial }: Arrival,
@@ -71,6 +71,12 @@ export class Attempt implements AttemptState {
     return this.#stop.signal;
   }
 
+  get cancelled(): AbortSignal {
+    this.#cancel ??= new AbortController();
+    if (this.stopped) this.#cancel.abort(this.stopped);
+    return this.#cancel.signal;
+  }
+
   get draining(): AbortSignal {
     this.#drain ??= new AbortController();
     if (this.owner.isDraining) this.drain();
@@ -79,15 +85,13 @@ export class Attempt implements AttemptState {
 
   openFlow(): Flow {
     if (this.flow) return this.flow;
-    this.#stopFlow = new AbortController();
-    if (this.stopped) this.#stopFlow.abort(this.stopped);
     // Each concurrent step listens to the signal, and Node.js 20 warns of a leak beyond ten listeners.
-    setMaxListeners(0, this.signal, this.#stopFlow.signal);
+    setMaxListeners(0, this.signal, this.cancelled);
     const { backend, handlers } = this.owner;
     const { id, jobId, token, runIdempotencyKey, job, draining } = this.execution;
     if (this.#header.withCleanups.includes(id)) this.states.noteCleanup(this.index);
     this.flow = new Flow({
-      execution: { id, jobId, token, runIdempotencyKey, job, draining, signal: this.#stopFlow.signal },
+      execution: { id, jobId, token, runIdempotencyKey, job, draining, signal: this.cancelled },
       cluster: backend,
       hasEntries: this.hasEntries,
       hasDetailedJournals: this.#header.hasDetailedJournals,
@@ -123,7 +127,7 @@ export class Attempt implements AttemptState {
 
   stop(reason: StopReason): void {
     this.stopped ??= new ExecutionStopped(reason);
-    this.#stopFlow?.abort(this.stopped);
+    this.#cancel?.abort(this.stopped);
     const abort = () => this.#stop?.abort(this.stopped);
     const steps = this.flow?.steps;
     const isCancel = reason === "CANCELLED" || reason === "REPLACED";

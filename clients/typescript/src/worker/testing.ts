@@ -185,6 +185,7 @@ function attemptOf({
   const decoder = new StringDecoder();
   return {
     signal,
+    cancelled: signal,
     draining: drain.signal,
     report: ({ value }) => onProgress?.(json()(value)),
     write: (data) => onOutput?.(typeof data === "string" ? data : decoder.write(data as Buffer)),
