@@ -6,8 +6,8 @@ In each, `claim` reserves rows for one relay, by the same conditional UPDATE on 
 that both follow on MySQL. `time_limits.py` deducts a row's wait from its job's delay and deadline.
 
 `relay.py` also keeps the order of the rows with one job key, and of signals and cancels, which `signal_rows.py` and
-`cancel_rows.py` encode. `schedule_order.py` keeps that of the changes of named schedules, which `schedule_rows.py`
-encodes. See docs/outbox.md.
+`cancel_rows.py` encode. `signal_lines.py` sends a signal or holds it. `schedule_order.py` keeps the order of the
+changes of named schedules, which `schedule_rows.py` encodes. See docs/outbox.md.
 """
 
 from raftsched.outbox.relay import Relay

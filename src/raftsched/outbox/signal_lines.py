@@ -10,6 +10,7 @@ from raftsched.client.errors import JobNotFound, SignalConflict
 from raftsched.client.internal.blocking_rpc import BlockingRpc
 from raftsched.client.sync import SyncClient
 from raftsched.client.tasks.signals import find_jobs
+from raftsched.outbox import first_receivers
 from raftsched.outbox.dead_letters import find_receivers
 from raftsched.outbox.held_signals import (
     HELD,
@@ -58,6 +59,7 @@ class Turn:
                 return False
             if not is_repeat:
                 raise
+        BlockingRpc(self.client).run(partial(first_receivers.remember, addressed))
         return True
 
     def wake_next(self, row: Claimed, later_rows: Iterable[Claimed]) -> None:
@@ -72,6 +74,10 @@ class Turn:
 
     def _pinned(self, addressed: Addressed, before_lookup: Callable[[Addressed], None]) -> Addressed | None:
         """Returns the row with its job's id; None if it is held, or if another relay has finished it meanwhile."""
+        if addressed.request.id:
+            return addressed
+        if first_id := BlockingRpc(self.client).run(partial(first_receivers.recall, addressed)):
+            return self._pin(addressed, first_id)
         pinned: Addressed | None = addressed
         if not addressed.last_job_id:
             before_lookup(addressed)

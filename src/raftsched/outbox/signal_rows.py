@@ -40,6 +40,8 @@ if TYPE_CHECKING:
     from raftsched.client.async_client import Client
 
 REQUEST_ID_PREFIX = "raftsched.signal/"
+# Begins the request id of a row for which the application has given one.
+GIVEN_ID_PREFIX = REQUEST_ID_PREFIX + "given/"
 DUE_OFFSET_MS = 1 << 52
 # No protobuf message begins with these bytes, whose wire type does not exist.
 _SIGNAL, _SIGNAL_BY_KEY, _CANCEL = b"\x0f", b"\x2f", b"\x37"
@@ -138,9 +140,9 @@ def addressed_row(one: Signal | CancelByName, request_id: str | None = None) -> 
 
 def columns_of(handler: str, job: bytes, request_id: str | None) -> dict[str, Any]:
     """Returns the column values for any signal or cancel. A given request id is hashed, to fit behind the prefix."""
-    unique = hashlib.sha256(request_id.encode()).hexdigest()[:32] if request_id else checked_request_id(None)
+    given = request_id and GIVEN_ID_PREFIX + hashlib.sha256(request_id.encode()).hexdigest()[:32]
     return {
-        "request_id": REQUEST_ID_PREFIX + unique,
+        "request_id": given or REQUEST_ID_PREFIX + checked_request_id(None),
         "handler": handler,
         "job": job,
         "written_ms": now_ms(),

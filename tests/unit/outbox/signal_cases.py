@@ -100,6 +100,16 @@ class RoleCases(WithDatabase):
             with SyncClient(token=token) as client:
                 assert outbox.relay(self.engine, client).hand_over() == 3
 
+    def test_a_relay_of_one_queue_and_namespace_may_repeat_a_request_id(self):
+        cluster = self.enterContext(ClusterWithRoles(app))
+        token = cluster.client.create_token("shop", Role.EDITOR, namespace="shop", queues=["default"]).token
+        task = App(namespace="shop").task(name="order")(lambda: None)
+        self.write(task.using(key="order").prepare())
+        with SyncClient(token=token) as client:
+            for rows in (2, 1):
+                self.write(task.prepare_signal("approved", **KEYED), request_id="hook-1")
+                assert outbox.relay(self.engine, client).hand_over() == rows
+
 
 class SignalCases(WithDatabase):
     def setUp(self):
@@ -374,6 +384,28 @@ class SignalCases(WithDatabase):
         for row in (None, order(1, KEYED), None):
             self.write(row or checkout.prepare_cancel(**KEYED), request_id=None if row else "x" * 200)
         self.write(checkout.prepare_signal("approved", **KEYED))
+        assert self.answers() == [(1, "approved")]
+
+    def test_a_repeated_transaction_with_a_request_id_signals_only_its_first_job(self):
+        for number, address in enumerate((NAMED, KEYED)):
+            answers.clear()
+            signal = checkout.prepare_signal("approved", **address)
+            self.write(order(number, address))
+            for _ in range(2):
+                self.write(signal, request_id="hook-1")
+                assert self.answers() == [(number, "approved")]
+            self.write(order(9, address))
+            self.write(signal, request_id="hook-1")
+            assert self.answers() == [(number, "approved")]
+            self.write(signal, request_id="hook-2")
+            assert self.answers() == [(number, "approved"), (9, "approved")]
+
+    def test_a_repeated_transaction_with_a_request_id_does_not_cancel_a_later_job_of_the_name(self):
+        for number in range(2):
+            self.write(order(number, NAMED))
+            self.write(checkout.prepare_cancel(**NAMED), request_id="hook-1")
+            self.answers()
+        self.write(checkout.prepare_signal("approved", **NAMED))
         assert self.answers() == [(1, "approved")]
 
     def test_a_signal_without_a_job_is_set_aside(self):
