@@ -267,10 +267,18 @@ class Trees(Journals):
         spawns = parent.family.covered(wait)
         if wait.fail_fast and any(spawn.failed and not spawn.is_cancelled for spawn in spawns):
             return True
-        runs = [one for child in parent.family.children for one in child.executions]
-        if any(spawn.failed for spawn in spawns) and any(one.family.is_cleaning for one in runs):
+        if any(spawn.failed for spawn in spawns) and self._cleans_below(parent, is_cancelled=False):
             return False
         return all(child.state in ENDS for spawn in spawns for child in spawn.children)
+
+    def _cleans_below(self, parent: Execution, *, is_cancelled: bool) -> bool:
+        """Whether a child has yet to clean up, or a descendant below a child that a cancel has reached."""
+        reached = [one for one in parent.family.left_by if one.family is not parent.family]
+        for spawn in parent.family.spawns.values():
+            for child in spawn.children:
+                is_covered = spawn.is_cancelled or (is_cancelled and not child.is_cleanup)
+                reached += [one for one in child.executions if is_covered or one.state == "CANCELLED"]
+        return any(one.family.is_cleaning or self._cleans_below(one, is_cancelled=True) for one in reached)
 
     def _end(self, execution: Execution, state: str, counted_as: str = "") -> None:
         if state == "DEAD_LETTER" and execution.family.unfinished:

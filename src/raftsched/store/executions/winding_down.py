@@ -6,7 +6,7 @@ wait for what it has left running. state/rules/children/cleanups.py has the rule
 
     WINDING_DOWN, execution u64 -> Owners
     OWN, the parent's family u64, WINDING_CHILD, execution u64 -> empty
-    OWN, the parent's family u64, CLEANING_CHILD, execution u64 -> empty: it winds down with cleanups
+    OWN, the parent's family u64, CLEANING_CHILD, execution u64 -> empty: it winds down, and its tree may yet clean up
     OWN, family u64, REMOVAL -> empty: the family is to be removed once it and its children have wound down
 
 Invariant: a child has both of the first two rows, or neither. They outlast the rows of the execution and its job.
@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from raftsched.store import id_columns, keys
 from raftsched.store.environment import Reads
-from raftsched.store.executions import families
+from raftsched.store.executions import families, family_walks
 from raftsched.store.executions.families import CLEANING_CHILD, WINDING_CHILD, WINDING_DOWN, Family, key_of, own_key
 from raftsched.store.writer import Writer
 
@@ -37,6 +37,7 @@ def begin(writer: Writer, execution: int, owners: Owners) -> None:
         families.recheck_later(writer, owners.family)
     if owners.parent:
         writer.put(writer.tables.families, key_of(own_key(owners.parent, WINDING_CHILD), execution), b"")
+    update_cleaning(writer, execution, owners)
 
 
 def owners_of(reader: Reads, execution: int) -> Owners | None:
@@ -66,13 +67,23 @@ def first_child(reader: Reads, family: int, *, with_cleanups: bool = False) -> i
     return keys.unpack_id(next(families.scan_keys(reader, prefix), bytes(8))[-keys.ID_BYTES :])
 
 
-def set_cleaning(writer: Writer, child: Family, *, is_cleaning: bool) -> None:
-    if siblings := families.range_of(writer, child.job):
-        key = key_of(own_key(siblings.family, CLEANING_CHILD), child.execution)
+def update_cleaning(writer: Writer, execution: int, owners: Owners) -> None:
+    """Tells the waiting family whether the execution's tree has cleanups left. A cancel's walk may yet find some."""
+    if not (owners.family and owners.parent):
+        return
+    sealed = families.cleanup_spawn(writer, families.get(writer, owners.family))
+    is_cleaning = bool(
+        (sealed and sealed.unfinished)
+        or first_child(writer, owners.family, with_cleanups=True)
+        or family_walks.exists(writer, family_walks.Action.CANCEL, owners.family)
+    )
+    table, key = writer.tables.families, key_of(own_key(owners.parent, CLEANING_CHILD), execution)
+    if is_cleaning != (writer.get(table, key) is not None):
+        families.recheck_later(writer, owners.parent)
         if is_cleaning:
-            writer.put(writer.tables.families, key, b"")
-        elif writer.delete(writer.tables.families, key):
-            families.recheck_later(writer, siblings.family)
+            writer.put(table, key, b"")
+        else:
+            writer.delete(table, key)
 
 
 def defers_removal(writer: Writer, family: Family) -> bool:

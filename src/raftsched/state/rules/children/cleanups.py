@@ -3,7 +3,7 @@
 A flow's *cleanups* are the pages of an upload that stays open (spawning.py). When the execution becomes CANCELLED, by
 whichever rule, they are sealed as its last spawn. From then on they count as unfinished children, so they hold the
 tree's job key (job_keys/holders.py) and count against its overlap policy (orphans.py). A wait of the flow's parent
-lasts until they have ended.
+lasts until they have ended, and so does a wait for a cancelled ancestor.
 
 They become jobs only when the execution's handlers have stopped, and its other children have ended and *wound down*
 (store/executions/winding_down.py). So no step of the tree overtakes them, and a child's cleanups precede its parent's.
@@ -120,7 +120,6 @@ def _wind_down(context: ApplyContext, family_id: int) -> Family:
         number, before = (sealed.number, sealed.total) if sealed else (family.spawns + 1, 0)
         families.put(writer, family := family._replace(spawns=number, children=family.children - before + upload.size))
         families.put_spawn(writer, Spawn(family_id, number, upload.size, key=SPAWN_KEY, is_cleanup=True))
-        winding_down.set_cleaning(writer, family, is_cleaning=True)
     siblings = families.range_of(writer, family.job)
     winding_down.begin(writer, family.execution, winding_down.Owners(family_id, siblings.family if siblings else 0))
     orphans.on_parent_ended(context, family, is_cancelled=True)
@@ -130,9 +129,13 @@ def _wind_down(context: ApplyContext, family_id: int) -> Family:
 def recheck(context: ApplyContext, family_id: int) -> None:
     """Starts the family's cleanups if nothing else is left, and ends its winding down after them."""
     writer, family = context.writer, families.find(context.writer, family_id)
-    if family is None or winding_down.first_child(writer, family_id):
+    if family is None:
         return
     if owners := winding_down.owners_of(writer, family.execution):
+        winding_down.update_cleaning(writer, family.execution, owners)
+    if winding_down.first_child(writer, family_id):
+        return
+    if owners:
         if family_walks.exists(writer, Action.CANCEL, family_id):
             # The walk may yet find work below a child that has ended.
             return
@@ -145,8 +148,6 @@ def recheck(context: ApplyContext, family_id: int) -> None:
             _start(context, family, sealed)
             return
         winding_down.end(writer, family.execution, owners)
-        if sealed:
-            winding_down.set_cleaning(writer, family, is_cleaning=False)
     if winding_down.takes_removal(writer, family_id):
         family_walks.begin(writer, context.index, Walk(Action.REMOVE, family_id))
 

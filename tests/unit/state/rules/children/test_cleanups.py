@@ -182,6 +182,36 @@ def test_a_cleanup_waits_for_the_descendants_of_a_child_that_has_ended(node: Nod
     assert remains.check(node.machine, deletes=True) == {}
 
 
+@pytest.mark.parametrize("cleanup", ["leaf", ""])
+@pytest.mark.parametrize(("depth", "has_died"), [(1, False), (2, False), (2, True)])
+@pytest.mark.parametrize("rows", [5, 5_000])
+def test_a_wait_for_a_cancelled_child_lasts_until_its_descendants_have_cleaned_up(
+    node: Node, monkeypatch: pytest.MonkeyPatch, rows: int, depth: int, has_died: bool, cleanup: str
+) -> None:
+    monkeypatch.setattr(family_work, "ROWS", rows)
+    line = [root := Flow(node)]
+    for _ in range(depth):
+        line.append(child_of(line[-1]))
+    line[-1].spawn(3, "done")
+    line[-1].run_children(3)
+    leaf = child_of(line[-1], cleanup)
+    if has_died:
+        line.pop().die()
+    for middle in line[1:]:
+        wait(middle)
+    root.suspend(through_spawn=1, strict=True)
+    line[1].cancel()
+    settle(node)
+    if cleanup:
+        assert not is_ready(root)
+        leaf.stop()
+        settle(node)
+        assert not is_ready(root)
+        assert run_cleanups(node) == [b"leaf"]
+    assert is_ready(root)
+    assert remains.check(node.machine, deletes=False) == {}
+
+
 def test_a_cleanup_waits_for_the_handler_of_a_child_that_has_timed_out(node: Node) -> None:
     root = named(node)
     root.spawn(1, run_timeout_ms=1_000, max_attempts=1)
