@@ -100,6 +100,12 @@ def nap(context: Context) -> None:
     context.sleep(3600)
 
 
+@app.handler("orders.follow")
+def follow(context: Context) -> None:
+    if left := context.json():
+        context.continue_as_new(JobSpec("orders.follow", payload=b"%d" % (left - 1)))
+
+
 @app.handler("orders.remind")
 def remind(context: Context) -> None:
     context.sleep(0, name="nap")

@@ -89,6 +89,13 @@ def test_a_dead_letter_shows_its_failed_step_after_a_replay(
     visitor.check_accessibility()
 
 
+def test_a_loop_shows_its_rounds(visitor: Visitor, shop: Shop, name: str) -> None:
+    shop.wait_for_highest_level()
+    run = shop.run_of(shop.job(name, "orders.follow", payload=3), "SUCCEEDED")
+    visitor.open(shop.url, f"runs/{run}")
+    expect(visitor.card("Details")).to_contain_text(re.compile(r"Earlier rounds\s*3"))
+
+
 def test_sleeps_and_tries_are_shown_and_offer_no_signal(visitor: Visitor, shop: Shop, name: str) -> None:
     shop.wait_for_highest_level()
     job = shop.job(name, "orders.remind")

@@ -191,6 +191,7 @@ def _facts(found: Execution) -> list[tuple[str, Any]]:
         ("state", found.state),
         ("waits", found.wait_reason.removeprefix("waits ")),
         *family_facts(found),
+        ("earlier rounds", (found.journal and found.journal.round) or None),
         ("journal entries", f"{entries:,}; see `raftsched execution journal {found.id}`" if entries else None),
         ("warning", found.journal and found.journal.warning),
         ("progress", found.progress and progress_text(found.progress)),

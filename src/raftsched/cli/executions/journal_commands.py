@@ -154,7 +154,7 @@ def _facts(found: Execution) -> list[tuple[str, Any]]:
         *family_facts(found),
         ("error", main_line(found.error) if found.state in (ExecutionState.FAILED, ExecutionState.DEAD_LETTER) else ""),
         ("replayed as", found.replayed_as),
-        ("earlier rounds", found.journal and found.journal.round),
+        ("earlier rounds", (found.journal and found.journal.round) or None),
         ("warning", found.journal and found.journal.warning),
     ]
 

@@ -91,6 +91,7 @@ function details(run, job) {
       Ended: hasEnded(run) && run.end_time && at(run.end_time),
       [nextLabel(run)]: run.retry_time && at(run.retry_time),
       "Started by": startedBy(run, job),
+      "Earlier rounds": !!Number(run.journal?.round) && String(run.journal?.round),
       Handler: link(run.handler, "runs", { handler: run.handler }),
       Queue: queueLink(run.queue),
       "Replayed as": run.replayed_as && executionLink(run.replayed_as),

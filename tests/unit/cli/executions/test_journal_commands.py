@@ -1,8 +1,10 @@
 """Journals and replays on the command line."""
 
+import re
+
 import pytest
 
-from raftsched.client import InvalidField
+from raftsched.client import App, Context, InvalidField, JobSpec
 from raftsched.testing import LocalCluster
 from tests.unit.cli import flows
 from tests.unit.cli.flows import cli, part, repeated_by_replay, run, why
@@ -42,6 +44,22 @@ def test_a_wait_is_shown_neither_as_an_end_nor_as_pending_after_a_cancel(cluster
     assert "\nsuspended " in cli.text("execution", "get", "1")
     cli.text("job", "cancel", "flow")
     assert "no outcome" in cli.text("job", "journal", "flow").splitlines()[-1]
+
+
+def test_a_loop_is_shown_with_its_rounds(cluster: LocalCluster) -> None:
+    def follow(ctx: Context) -> None:
+        ctx.sleep(60)
+        ctx.continue_as_new(JobSpec("follow"))
+
+    (app := App(queues=["feeds"])).handler("follow")(follow)
+    cluster.add_worker(app)
+    cluster.client.create("follow", queue="feeds")
+    cluster.run_until_idle()
+    assert not any("rounds" in cli.text("execution", command, "1") for command in ("get", "journal"))
+    cluster.advance(150)
+    assert all(
+        re.search(r"\nearlier rounds +2\n", cli.text("execution", command, "1")) for command in ("get", "journal")
+    )
 
 
 def test_a_sleep_is_shown_with_its_end_and_takes_no_signal(cluster: LocalCluster) -> None:
