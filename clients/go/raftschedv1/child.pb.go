@@ -2447,7 +2447,8 @@ func (x *AmendJournalRequest) GetConcurrent() bool {
 
 type AmendJournalResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Whether the journal has the requested patch. False if the execution fired before the cluster kept journals.
+	// Whether the journal has the requested patch. False if the execution fired before the cluster kept journals, and
+	// while JournalSummary.may_lack_step is set.
 	Patched       bool   `protobuf:"varint,1,opt,name=patched,proto3" json:"patched,omitempty"`
 	Index         uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -731,7 +731,9 @@ type JournalSummary struct {
 	// The latest mistake that would have failed a strict handler, such as a run that has left its journal.
 	Warning string `protobuf:"bytes,2,opt,name=warning,proto3" json:"warning,omitempty"`
 	// How often the flow has continued as new. The entries are those of its latest round.
-	Round         uint64 `protobuf:"varint,3,opt,name=round,proto3" json:"round,omitempty"`
+	Round uint64 `protobuf:"varint,3,opt,name=round,proto3" json:"round,omitempty"`
+	// A run was cut off right after a step, and may have begun another that has no entry. No new patch applies there.
+	MayLackStep   bool `protobuf:"varint,4,opt,name=may_lack_step,json=mayLackStep,proto3" json:"may_lack_step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -785,6 +787,13 @@ func (x *JournalSummary) GetRound() uint64 {
 		return x.Round
 	}
 	return 0
+}
+
+func (x *JournalSummary) GetMayLackStep() bool {
+	if x != nil {
+		return x.MayLackStep
+	}
+	return false
 }
 
 // What a suspended execution waits for.
@@ -4045,11 +4054,12 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\ajournal\x18  \x01(\v2\x1c.raftsched.v1.JournalSummaryR\ajournal\x12+\n" +
 	"\x11superseded_reason\x18! \x01(\tR\x10supersededReason\x12'\n" +
 	"\x0fpayload_preview\x18\" \x01(\tR\x0epayloadPreview\x12\x17\n" +
-	"\ajob_key\x18# \x01(\tR\x06jobKey\"Z\n" +
+	"\ajob_key\x18# \x01(\tR\x06jobKey\"~\n" +
 	"\x0eJournalSummary\x12\x18\n" +
 	"\aentries\x18\x01 \x01(\rR\aentries\x12\x18\n" +
 	"\awarning\x18\x02 \x01(\tR\awarning\x12\x14\n" +
-	"\x05round\x18\x03 \x01(\x04R\x05round\"b\n" +
+	"\x05round\x18\x03 \x01(\x04R\x05round\x12\"\n" +
+	"\rmay_lack_step\x18\x04 \x01(\bR\vmayLackStep\"b\n" +
 	"\aWaiting\x12\x16\n" +
 	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x1a\n" +
 	"\breturned\x18\x02 \x01(\bR\breturned\x12#\n" +

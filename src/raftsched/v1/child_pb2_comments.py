@@ -124,5 +124,5 @@ COMMENTS = {
     'raftsched.v1.AmendJournalRequest.warning': 'Says what would have failed a strict handler. Truncated to 1,000 characters. For the rest of the run, new entries do not reset the attempts.',
     'raftsched.v1.AmendJournalRequest.unhandled_steps': 'The names of steps and the numbers of spawns whose failures the run has gone past without handling them; up to 1,000 of each. They lose JournalEntry.handled.',
     'raftsched.v1.AmendJournalRequest.concurrent': 'For `patch`: a step or spawn of the run is in progress.',
-    'raftsched.v1.AmendJournalResponse.patched': 'Whether the journal has the requested patch. False if the execution fired before the cluster kept journals.',
+    'raftsched.v1.AmendJournalResponse.patched': 'Whether the journal has the requested patch. False if the execution fired before the cluster kept journals, and while JournalSummary.may_lack_step is set.',
 }

@@ -177,14 +177,16 @@ class Execution(_message.Message):
     def __init__(self, id: _Optional[int] = ..., job_id: _Optional[int] = ..., scheduled_for: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[_Union[ExecutionState, str]] = ..., attempt: _Optional[int] = ..., lost_leases: _Optional[int] = ..., fire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., lease_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., token: _Optional[int] = ..., worker: _Optional[str] = ..., error: _Optional[str] = ..., retry_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., replayed_as: _Optional[int] = ..., cause: _Optional[_Union[ExecutionCause, str]] = ..., attempts: _Optional[_Iterable[_Union[Attempt, _Mapping]]] = ..., cancel_requested: bool = ..., discarded: bool = ..., wait_reason: _Optional[str] = ..., job_name: _Optional[str] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., error_class: _Optional[str] = ..., failure_group: _Optional[str] = ..., change_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., progress: _Optional[_Union[Progress, _Mapping]] = ..., parent: _Optional[_Union[_job_pb2.Parent, _Mapping]] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., waiting: _Optional[_Union[Waiting, _Mapping]] = ..., journal: _Optional[_Union[JournalSummary, _Mapping]] = ..., superseded_reason: _Optional[str] = ..., payload_preview: _Optional[str] = ..., job_key: _Optional[str] = ...) -> None: ...
 
 class JournalSummary(_message.Message):
-    __slots__ = ("entries", "warning", "round")
+    __slots__ = ("entries", "warning", "round", "may_lack_step")
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     WARNING_FIELD_NUMBER: _ClassVar[int]
     ROUND_FIELD_NUMBER: _ClassVar[int]
+    MAY_LACK_STEP_FIELD_NUMBER: _ClassVar[int]
     entries: int
     warning: str
     round: int
-    def __init__(self, entries: _Optional[int] = ..., warning: _Optional[str] = ..., round: _Optional[int] = ...) -> None: ...
+    may_lack_step: bool
+    def __init__(self, entries: _Optional[int] = ..., warning: _Optional[str] = ..., round: _Optional[int] = ..., may_lack_step: bool = ...) -> None: ...
 
 class Waiting(_message.Message):
     __slots__ = ("signal", "returned", "other_signals")

@@ -45,6 +45,7 @@ COMMENTS = {
     'raftsched.v1.JournalSummary': 'Describes the journal that ChildService.GetJournal lists.',
     'raftsched.v1.JournalSummary.warning': 'The latest mistake that would have failed a strict handler, such as a run that has left its journal.',
     'raftsched.v1.JournalSummary.round': 'How often the flow has continued as new. The entries are those of its latest round.',
+    'raftsched.v1.JournalSummary.may_lack_step': 'A run was cut off right after a step, and may have begun another that has no entry. No new patch applies there.',
     'raftsched.v1.Waiting': 'What a suspended execution waits for.',
     'raftsched.v1.Waiting.signal': "The signal's name; empty in a wait for children.",
     'raftsched.v1.Waiting.returned': 'True if the handler has returned. The execution then ends with its last child, and does not run again.',

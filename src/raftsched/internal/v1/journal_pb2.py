@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from raftsched.v1 import child_pb2 as raftsched_dot_v1_dot_child__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#raftsched/internal/v1/journal.proto\x12\x15raftsched.internal.v1\x1a\x18raftsched/v1/child.proto\"\xeb\x02\n\rStoredJournal\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x11\n\texecution\x18\x02 \x01(\x04\x12\x0e\n\x06length\x18\x03 \x01(\r\x12\x13\n\x0bis_replayed\x18\x04 \x01(\x08\x12\x16\n\x0epayload_digest\x18\x05 \x01(\x0c\x12\x13\n\x06strict\x18\x06 \x01(\x08H\x00\x88\x01\x01\x12\x0f\n\x07warning\x18\x07 \x01(\t\x12\x15\n\rwarning_token\x18\x08 \x01(\x06\x12\x11\n\tlease_key\x18\t \x01(\x0c\x12\x14\n\x0c\x66\x61iling_step\x18\x14 \x01(\t\x12\x14\n\x0c\x66\x61iled_tries\x18\x15 \x01(\r\x12\x0f\n\x07\x65\x61rlier\x18\n \x03(\x04\x12\r\n\x05round\x18\x0b \x01(\x04\x12\x13\n\x0bround_token\x18\x0c \x01(\x06\x12\x13\n\x0bvalue_bytes\x18\r \x01(\x04\x12\x17\n\x0funclaimed_token\x18\x0e \x01(\x06\x12\x14\n\x0cunclaimed_ms\x18\x0f \x01(\x03\x42\t\n\x07_strict\"\xbc\x01\n\x12StoredJournalEntry\x12)\n\x05\x65ntry\x18\x01 \x01(\x0b\x32\x1a.raftsched.v1.JournalEntry\x12\r\n\x05token\x18\x02 \x01(\x06\x12\x18\n\x10handled_showings\x18\x03 \x01(\x04\x12\x18\n\x10handled_failures\x18\x04 \x01(\r\x12\r\n\x05waits\x18\x05 \x03(\r\x12\x13\n\x0bhas_own_key\x18\x06 \x01(\x08\x12\x14\n\x0ckey_renewals\x18\x07 \x01(\r\"=\n\x0eJournalEntries\x12+\n\x07\x65ntries\x18\x01 \x03(\x0b\x32\x1a.raftsched.v1.JournalEntryb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#raftsched/internal/v1/journal.proto\x12\x15raftsched.internal.v1\x1a\x18raftsched/v1/child.proto\"\x82\x03\n\rStoredJournal\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x11\n\texecution\x18\x02 \x01(\x04\x12\x0e\n\x06length\x18\x03 \x01(\r\x12\x13\n\x0bis_replayed\x18\x04 \x01(\x08\x12\x16\n\x0epayload_digest\x18\x05 \x01(\x0c\x12\x13\n\x06strict\x18\x06 \x01(\x08H\x00\x88\x01\x01\x12\x0f\n\x07warning\x18\x07 \x01(\t\x12\x15\n\rwarning_token\x18\x08 \x01(\x06\x12\x11\n\tlease_key\x18\t \x01(\x0c\x12\x14\n\x0c\x66\x61iling_step\x18\x14 \x01(\t\x12\x14\n\x0c\x66\x61iled_tries\x18\x15 \x01(\r\x12\x0f\n\x07\x65\x61rlier\x18\n \x03(\x04\x12\r\n\x05round\x18\x0b \x01(\x04\x12\x13\n\x0bround_token\x18\x0c \x01(\x06\x12\x13\n\x0bvalue_bytes\x18\r \x01(\x04\x12\x17\n\x0funclaimed_token\x18\x0e \x01(\x06\x12\x14\n\x0cunclaimed_ms\x18\x0f \x01(\x03\x12\x15\n\ris_open_ended\x18\x10 \x01(\x08\x42\t\n\x07_strict\"\xbc\x01\n\x12StoredJournalEntry\x12)\n\x05\x65ntry\x18\x01 \x01(\x0b\x32\x1a.raftsched.v1.JournalEntry\x12\r\n\x05token\x18\x02 \x01(\x06\x12\x18\n\x10handled_showings\x18\x03 \x01(\x04\x12\x18\n\x10handled_failures\x18\x04 \x01(\r\x12\r\n\x05waits\x18\x05 \x03(\r\x12\x13\n\x0bhas_own_key\x18\x06 \x01(\x08\x12\x14\n\x0ckey_renewals\x18\x07 \x01(\r\"=\n\x0eJournalEntries\x12+\n\x07\x65ntries\x18\x01 \x03(\x0b\x32\x1a.raftsched.v1.JournalEntryb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,9 +33,9 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftsched.internal.v1.journ
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_STOREDJOURNAL']._serialized_start=89
-  _globals['_STOREDJOURNAL']._serialized_end=452
-  _globals['_STOREDJOURNALENTRY']._serialized_start=455
-  _globals['_STOREDJOURNALENTRY']._serialized_end=643
-  _globals['_JOURNALENTRIES']._serialized_start=645
-  _globals['_JOURNALENTRIES']._serialized_end=706
+  _globals['_STOREDJOURNAL']._serialized_end=475
+  _globals['_STOREDJOURNALENTRY']._serialized_start=478
+  _globals['_STOREDJOURNALENTRY']._serialized_end=666
+  _globals['_JOURNALENTRIES']._serialized_start=668
+  _globals['_JOURNALENTRIES']._serialized_end=729
 # @@protoc_insertion_point(module_scope)

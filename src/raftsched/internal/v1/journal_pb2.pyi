@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class StoredJournal(_message.Message):
-    __slots__ = ("id", "execution", "length", "is_replayed", "payload_digest", "strict", "warning", "warning_token", "lease_key", "failing_step", "failed_tries", "earlier", "round", "round_token", "value_bytes", "unclaimed_token", "unclaimed_ms")
+    __slots__ = ("id", "execution", "length", "is_replayed", "payload_digest", "strict", "warning", "warning_token", "lease_key", "failing_step", "failed_tries", "earlier", "round", "round_token", "value_bytes", "unclaimed_token", "unclaimed_ms", "is_open_ended")
     ID_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_FIELD_NUMBER: _ClassVar[int]
     LENGTH_FIELD_NUMBER: _ClassVar[int]
@@ -25,6 +25,7 @@ class StoredJournal(_message.Message):
     VALUE_BYTES_FIELD_NUMBER: _ClassVar[int]
     UNCLAIMED_TOKEN_FIELD_NUMBER: _ClassVar[int]
     UNCLAIMED_MS_FIELD_NUMBER: _ClassVar[int]
+    IS_OPEN_ENDED_FIELD_NUMBER: _ClassVar[int]
     id: int
     execution: int
     length: int
@@ -42,7 +43,8 @@ class StoredJournal(_message.Message):
     value_bytes: int
     unclaimed_token: int
     unclaimed_ms: int
-    def __init__(self, id: _Optional[int] = ..., execution: _Optional[int] = ..., length: _Optional[int] = ..., is_replayed: bool = ..., payload_digest: _Optional[bytes] = ..., strict: bool = ..., warning: _Optional[str] = ..., warning_token: _Optional[int] = ..., lease_key: _Optional[bytes] = ..., failing_step: _Optional[str] = ..., failed_tries: _Optional[int] = ..., earlier: _Optional[_Iterable[int]] = ..., round: _Optional[int] = ..., round_token: _Optional[int] = ..., value_bytes: _Optional[int] = ..., unclaimed_token: _Optional[int] = ..., unclaimed_ms: _Optional[int] = ...) -> None: ...
+    is_open_ended: bool
+    def __init__(self, id: _Optional[int] = ..., execution: _Optional[int] = ..., length: _Optional[int] = ..., is_replayed: bool = ..., payload_digest: _Optional[bytes] = ..., strict: bool = ..., warning: _Optional[str] = ..., warning_token: _Optional[int] = ..., lease_key: _Optional[bytes] = ..., failing_step: _Optional[str] = ..., failed_tries: _Optional[int] = ..., earlier: _Optional[_Iterable[int]] = ..., round: _Optional[int] = ..., round_token: _Optional[int] = ..., value_bytes: _Optional[int] = ..., unclaimed_token: _Optional[int] = ..., unclaimed_ms: _Optional[int] = ..., is_open_ended: bool = ...) -> None: ...
 
 class StoredJournalEntry(_message.Message):
     __slots__ = ("entry", "token", "handled_showings", "handled_failures", "waits", "has_own_key", "key_renewals")
