@@ -358,6 +358,7 @@ def _load(application: str) -> App:
         raise Failure(f"{application} is not a raftsched.client.App: it {what}", exit_code=USAGE)
     if not app.has_handlers:
         raise Failure(f"{application} has no handlers", exit_code=USAGE)
+    WorkerInternals(app).set_location(module_name, attribute)
     return app
 
 

@@ -2,23 +2,20 @@
 
 import copy
 import inspect
-import pickle
 import reprlib
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
-from functools import cache, partial
+from functools import partial
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, overload
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.tasks.body import Body, default_name
-from raftsched.client.tasks.connection import Connection
 from raftsched.client.tasks.limits import TaskLimits
 from raftsched.client.tasks.named_schedules import OutgoingSchedule, asubmit_many, submit_many
 from raftsched.client.tasks.schedules import Registrar
 from raftsched.client.tasks.sending import Origin, Sender
 from raftsched.client.tasks.settings import TaskSettings
 from raftsched.client.tasks.task import Sent, Task, TaskCall, TaskDecorator, asend_calls, send_calls
-from raftsched.client.transport.pem_files import PemFiles, Plaintext
 from raftsched.client.types.ensured import Ensured
 
 if TYPE_CHECKING:
@@ -29,17 +26,6 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 R = TypeVar("R")
-
-# Set only in a handler process: the connection settings (a pickled Connection) of the worker that started it. They are
-# stored under the name of each of that worker's tasks, by which a TaskApp here recognizes itself as that worker's copy.
-_inherited: dict[str, bytes] = {}
-# Unpickling a Connection reads its TLS files, so it is deferred until the first send. Files that are being rotated then
-# cannot fail a handler that sends nothing.
-_unpickled: Callable[[bytes], Connection] = cache(pickle.loads)
-
-
-def _inherit(tasks: Iterable[str], connection: bytes) -> None:
-    _inherited.update(dict.fromkeys(tasks, connection))
 
 
 class TaskApp(Origin):
@@ -197,25 +183,6 @@ class TaskApp(Origin):
         client = copy.copy(client)
         client.namespace = self.namespace
         return await calls(client)
-
-    def _connection(self) -> Connection:
-        own = super()._connection()
-        if not _inherited or (found := next(filter(None, map(_inherited.get, self._tasks)), None)) is None:
-            return own
-        addresses, credentials, token = _unpickled(found)
-        return Connection(addresses, credentials or own.credentials, token or own.token)
-
-    def _connection_hook(self) -> Callable[[], None]:
-        """Returns a process hook that passes this worker's connection settings to its handler processes.
-
-        A handler process imports the application again, and would otherwise miss overrides such as `--node` and the TLS
-        options.
-        """
-        connection = self._connection()
-        if not isinstance(connection.credentials, PemFiles | Plaintext):
-            # gRPC's own credentials cannot be pickled.
-            connection = connection._replace(credentials=None)
-        return partial(_inherit, tuple(self._tasks), pickle.dumps(connection))
 
     def _add_task(
         self,

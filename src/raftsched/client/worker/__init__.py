@@ -7,6 +7,7 @@ executions of one `LeaseBatch` message, which share a fencing token.
 * Connections, heartbeats and leases: `streams`, `exchanges`, `session`, `leases`.
 * Flow control, that is, how much work to request: `credit`, `stalls`.
 * Calling handlers: `runners`, `handlers`, `signatures`, `threads`, `processes`, `recycling`, `interrupts`.
+* The nodes, credentials and namespace that a child process gets from its worker: `inheritance`.
 * Detecting run timeouts, stuck handlers and a blocked event loop: `watchdog`, `loop_watch`, `standby`.
 * Sending results: `ack_buffer`. Claiming starts: `start_claims`, `own_starts`.
 * Ending the sessions of dead workers on this host: `session_records`, `recording`.

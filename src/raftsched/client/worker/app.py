@@ -9,6 +9,7 @@ import contextlib
 import contextvars
 import logging
 import os
+import pickle
 import re
 import socket
 import threading
@@ -23,17 +24,19 @@ from raftsched.client.messages.default_retry import DefaultRetry
 from raftsched.client.messages.fields import as_duration, require
 from raftsched.client.tasks.app import TaskApp
 from raftsched.client.tasks.body import Body
+from raftsched.client.tasks.connection import Connection
 from raftsched.client.tasks.limits import TaskLimits
 from raftsched.client.tasks.schedules import Registrar, keep_trying
 from raftsched.client.tasks.task_schedules import warn_of_stale_schedules
 from raftsched.client.transport.addresses import chosen_addresses
 from raftsched.client.transport.fork_support import protecting_children, turn_off_fork_support
-from raftsched.client.transport.pem_files import PemFiles
+from raftsched.client.transport.pem_files import PemFiles, Plaintext
 from raftsched.client.transport.token import TokenSource
 from raftsched.client.types.ensured import Ensured
 from raftsched.client.types.policies import RetryPolicy
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.hooks import Hook, Hooks, checked_hook
+from raftsched.client.worker.inheritance import Inheritance, inherited, passing_on
 from raftsched.client.worker.logs import default_logging, install_execution_log_filter, use_line_buffering
 from raftsched.client.worker.middleware import Middleware
 from raftsched.client.worker.orphans import reap_orphans
@@ -169,6 +172,12 @@ class App(TaskApp):
     ) -> None:
         self.namespace = "default"
         super().__init__(chosen_addresses(addresses), namespace, credentials, application)
+        # These two identify this App in a child process; see Inheritance.
+        self._declared_namespace = namespace
+        self._location: tuple[str, str] | None = None
+        # The event loop that runs `serve`; None while the worker is not serving.
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._handlers = HandlerRegistry()
         self._default_retry = DefaultRetry.of(retry)
         self.queues = queues
         self.concurrency = concurrency
@@ -193,11 +202,8 @@ class App(TaskApp):
         self.keep_output = keep_output
         self.token = token
         self.send_timeout = send_timeout
-        self._handlers = HandlerRegistry()
         # The connection to the cluster. It is kept after `serve` returns, so that `stats` still works.
         self._link: Link | None = None
-        # The event loop that runs `serve`; None while the worker is not serving.
-        self._loop: asyncio.AbstractEventLoop | None = None
         # The task that keeps the schedules registered; None unless the worker is taking work.
         self._registering: asyncio.Task[None] | None = None
         # Whether `run` has called `serve`. An error then reaches the program at once, and need not be logged.
@@ -213,7 +219,7 @@ class App(TaskApp):
     def namespace(self) -> str:
         """The namespace of the tasks' jobs and schedules. Assigning "*" keeps it, and changes only what is served."""
         own: str = vars(self)["namespace"]
-        return own
+        return found.namespace if inherited and (found := self._inherited()) else own
 
     @namespace.setter
     def namespace(self, namespace: str) -> None:
@@ -423,15 +429,14 @@ class App(TaskApp):
             raise RuntimeError("this worker is already serving")
         self._check_for_serving()
         self._handlers.check_system()
-        if self._tasks:
-            self._handlers.add_process_hook(self._connection_hook())
         self._loop = asyncio.get_running_loop()
         try:
             # This precedes the start hooks, which may use gRPC.
             turn_off_fork_support()
-            async with self._hooks.running():
-                with protecting_children():
-                    await self._serve(signals)
+            with passing_on(self._inheritance):
+                async with self._hooks.running():
+                    with protecting_children():
+                        await self._serve(signals)
         finally:
             self._stop, self._stop_now = asyncio.Event(), asyncio.Event()
             self._loop, self._stopping = None, False
@@ -531,6 +536,26 @@ class App(TaskApp):
     def _reconfigure_link(self) -> None:
         if self._link is not None:
             self._link.reconfigure(self.queues, self.concurrency)
+
+    def _connection(self) -> Connection:
+        own = super()._connection()
+        if not inherited or (found := self._inherited()) is None:
+            return own
+        addresses, credentials, token = found.connection
+        return Connection(addresses, credentials or own.credentials, token or own.token)
+
+    def _inherited(self) -> Inheritance | None:
+        """Returns the settings of the worker whose copy this App is. An App that serves keeps its own."""
+        candidates = reversed(inherited) if self._loop is None else ()
+        return next((one for one in candidates if one.is_for(self, self._handlers, self._declared_namespace)), None)
+
+    def _inheritance(self) -> Inheritance:
+        connection = self._connection()
+        if not isinstance(connection.credentials, PemFiles | Plaintext):
+            # gRPC's own credentials cannot be pickled.
+            connection = connection._replace(credentials=None)
+        handlers = frozenset(self._handlers)
+        return Inheritance(self._location, handlers, self._declared_namespace, self.namespace, pickle.dumps(connection))
 
     def _add_task(
         self,

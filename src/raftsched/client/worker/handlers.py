@@ -4,7 +4,7 @@ import inspect
 import pickle
 import re
 import reprlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Any
@@ -75,6 +75,9 @@ class HandlerRegistry:
 
     def __len__(self) -> int:
         return len(self._handlers) + (self._fallback is not None)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._handlers.copy())
 
     @property
     def names(self) -> tuple[str, ...]:

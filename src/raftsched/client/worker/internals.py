@@ -44,6 +44,10 @@ class WorkerInternals:
         """Keeps `App.serve` from logging the error that it raises, because its caller reports that error."""
         self._worker._is_in_run = True
 
+    def set_location(self, module: str, attribute: str) -> None:
+        """Says where the worker's child processes find their copy of the App."""
+        self._worker._location = module, attribute
+
     def add_queue(self, queue: str) -> None:
         """Serves this queue too, unless the application has set `queues` explicitly."""
         self._worker._add_queue(queue)
