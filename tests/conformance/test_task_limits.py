@@ -98,6 +98,17 @@ async def test_no_attempt_starts_again_after_a_snooze_or_a_wait(worker: list[str
 
 
 @rule("W63")
+async def test_a_retry_waits_for_the_timed_out_handler(worker: list[str], node: str, sender: Sender) -> None:
+    async with running(worker, [node], QUEUE=sender.queue) as program:
+        retry = RetryPolicy(max_attempts=2, initial_backoff=0.01)
+        dead = await sender.dead_letter(await sender.send("limited.once", "linger", retry=retry, run_timeout=1))
+        await eventually(lambda: f"end {dead.id}" in program.lines, "a handler has ended")
+        events = [line.split()[0] for line in program.lines if line.endswith(f" {dead.id}")]
+        assert events[:2] == ["begin", "end"]
+        assert len(dead.attempts) == 2
+
+
+@rule("W63")
 async def test_a_run_whose_worker_died_starts_again_only_as_a_replay(
     worker: list[str], node: str, sender: Sender
 ) -> None:

@@ -478,6 +478,10 @@ func registerLimited(w *raftsched.Worker) {
 			return nil, raftsched.Snooze(0)
 		case "hang":
 			<-ctx.Done()
+		case "linger":
+			<-ctx.Done()
+			time.Sleep(time.Second)
+			fmt.Println("end", e.ID)
 		case "wait":
 			return raftsched.WaitSignal[any](ctx, e, "never")
 		case "declined":

@@ -365,6 +365,12 @@ async def limited(how: str) -> None:
     say("begin", context.execution_id)
     if how == "hang":
         await asyncio.Future()
+    elif how == "linger":
+        try:
+            await asyncio.Future()
+        finally:
+            await asyncio.sleep(1)
+            say("end", context.execution_id)
     elif how == "wait":
         await context.await_(signal="never")
     elif how == "step" and context.attempt > 1:

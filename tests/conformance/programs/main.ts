@@ -187,6 +187,11 @@ function worker(): Worker {
     app.handle(task(name, { ...options, queue, payload: json(onlyHow) }), async ({ how }, execution) => {
       say("begin", execution.id);
       if (how === "hang") await sleep(3_600_000, undefined, { signal: execution.signal });
+      if (how === "linger") {
+        while (!execution.signal.aborted) await sleep(20);
+        await sleep(1_000);
+        say("end", execution.id);
+      }
       if (how === "wait") await execution.waitForSignal("never", json());
       if (how === "step" && execution.attempt > 1) await execution.step("a", () => "");
       if (how === "snooze") throw new Snooze(0);

@@ -23,11 +23,14 @@ Invariant: an attempt that may have begun is never leased again, unless its work
 
 import numpy as np
 
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions.transitions import is_in
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints, Mask
+from raftsched.store.executions import dedup_rows
 from raftsched.store.executions.batch import ExecutionBatch
 
 
@@ -50,6 +53,20 @@ def have_begun(context: ApplyContext, leased: ExecutionBatch) -> Mask:
 
 def applies_to(context: ApplyContext, execution_row: bytes) -> bool:
     return context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).at_most_once_grace_ms > 0
+
+
+def is_enforced_by_worker(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> bool:
+    """Whether only the leased execution's task has `at_most_once`, as its start record shows (rule W63)."""
+    profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).message
+    if context.level < levels.LONG_RETRIES or not profile.takes_task_limits:
+        return False
+    # A new step may have reset the number since the claim. The record of the first attempt then stands in.
+    claims = [
+        command_pb2.ClaimKey(namespace=profile.namespace, key=f"{keys.unpack_id(execution_key)}/attempt/{number}")
+        for number in (1, rows.ExecutionRow.unpack(execution_row).attempt)
+    ]
+    records = dedup_rows.read_without_results(context.writer, dedup_rows.places_of(context.writer, claims))
+    return any(record.is_start for record in records.values())
 
 
 def unknown_outcome_error(context: ApplyContext, execution_row: bytes) -> str:

@@ -6,7 +6,7 @@ A *stopping handler* counts against all limits, keys and shares of its lease, an
 
 from raftsched.model.limits import STOP_WAIT_MAX_MS
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.executions import lease_blocks, unfinished
+from raftsched.state.rules.executions import at_most_once, lease_blocks, unfinished
 from raftsched.store import keys, rows
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs import job_table, key_holders, predecessors
@@ -38,8 +38,9 @@ def _count_against_policies(context: ApplyContext, leased: ExecutionBatch) -> No
         or settings.at_most_once_grace_ms
         or (context.successors and predecessors.successors_of(context.writer, packed_job))
     }
-    for execution_key, execution_row in leased.items() if limited else ():
-        if (packed_job := execution_row[rows.EXECUTION_JOB]) in limited:
+    for execution_key, execution_row in leased.items():
+        packed_job = execution_row[rows.EXECUTION_JOB]
+        if packed_job in limited or at_most_once.is_enforced_by_worker(context, execution_key, execution_row):
             _list(context, packed_job, execution_key + execution_row[rows.EXECUTION_TOKEN])
 
 

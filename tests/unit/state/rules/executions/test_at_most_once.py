@@ -222,6 +222,31 @@ def test_the_retry_of_a_one_off_waits_for_its_timed_out_handler(node: Node) -> N
     assert list(node.lease(session).attempts) == [2]
 
 
+@pytest.mark.parametrize("attempt", [1, 2])
+@pytest.mark.parametrize("is_recorded", [True, False])
+def test_a_retry_also_waits_if_only_the_task_starts_at_most_once(node: Node, attempt: int, is_recorded: bool) -> None:
+    session = node.open_session(claims_starts=True)
+    leased = node.run(session, takes_task_limits=True, max_attempts=3)
+    (execution,) = leased.executions
+    if attempt == 2:
+        node.fail(leased.token, [execution])
+        node.advance(2_000)
+        node.fire()
+        leased = node.lease(session)
+    lease = {"execution": execution, "token": leased.token}
+    if is_recorded:
+        key = f"{execution}/attempt/{attempt}"
+        node.do(command_pb2.ClaimKey(namespace="default", key=key, keep_ms=10_000, records_start=True, **lease))
+    node.do(command_pb2.Fail(failures=[command_pb2.FailedExecution(still_runs=True, **lease)]))
+    node.advance(4_000)
+    node.fire()
+    if is_recorded:
+        assert not node.lease(session).executions
+        node.release(leased.token, [execution])
+        node.fire()
+    assert list(node.lease(session).attempts) == [attempt + 1]
+
+
 def test_a_replay_starts_at_most_once_if_its_job_does_by_now(node: Node) -> None:
     (job,) = node.create(ticks_ms=minutely(9), max_attempts=1)
     node.now_ms = minute(1)
