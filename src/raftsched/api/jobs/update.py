@@ -118,6 +118,9 @@ def update_command(
         elif keeps_default and attempts < stored.retry.max_attempts:
             # A job that now starts at most once, for example, must not keep ten attempts that nobody has asked for.
             default_retry.reset_to_default(wanted.retry)
+        elif keeps_attempts and has_default_attempts and attempts == 1:
+            # As in a create, the single attempt also holds beside a backoff of the job's own.
+            wanted.retry.max_attempts = 1
     names_schedule = any(name in _SCHEDULES for name in names)
     # Giving a COMPLETED job a schedule restarts it, even if the schedule is the same as before.
     restarts = names_schedule and stored.state == job_pb2.JOB_STATE_COMPLETED

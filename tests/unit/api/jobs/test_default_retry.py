@@ -116,6 +116,10 @@ async def test_a_lease_says_which_limits_are_unnamed(
         ({}, {"priority": 1}, LONG_RETRY),
         ({}, {"at_most_once": True}, ONCE),
         ({}, {"handler": "shell.run"}, ONCE),
+        ({"retry": RetryPolicy(initial_backoff=5)}, {"at_most_once": True}, replace(ONCE, initial_backoff=5)),
+        ({"retry": RetryPolicy(initial_backoff=5)}, {"handler": "shell.run"}, replace(ONCE, initial_backoff=5)),
+        ({}, {"retry": {"max_backoff": 60}, "at_most_once": True}, replace(LONG_RETRY, max_attempts=1, max_backoff=60)),
+        ({}, {"retry": {"max_attempts": 4}, "at_most_once": True}, replace(LONG_RETRY, max_attempts=4)),
         ({}, {"cron": "* * * * *"}, SHORT),
         ({}, {"retry": {"max_attempts": 4}}, replace(LONG_RETRY, max_attempts=4)),
         ({"retry": SHORT}, {"at_most_once": True}, SHORT),
@@ -154,6 +158,12 @@ async def test_only_an_update_that_names_attempts_replaces_those_of_the_task(
     job = await sdk.create("h", **{"cron": "@daily", **settings})
     await sdk.update(job.id, **changes)
     assert (await unnamed(api, sdk, job.id)).max_attempts == is_unnamed
+
+
+async def test_a_changed_backoff_names_no_attempts(sdk: Client) -> None:
+    job = await sdk.create("h", cron="@daily")
+    await sdk.update(job.id, retry={"max_backoff": 60})
+    assert (await sdk.update(job.id, at_most_once=True)).retry == replace(LONG_RETRY, max_attempts=1, max_backoff=60)
 
 
 async def test_a_stored_job_keeps_its_policy_until_it_is_saved_again(old: tuple[Api, Client]) -> None:
