@@ -3,6 +3,7 @@
 The JSON Schema that `raftsched apply --schema` prints is derived from the same definitions.
 """
 
+import contextlib
 import re
 from collections.abc import Collection, Iterator
 from dataclasses import replace
@@ -37,9 +38,10 @@ from raftsched.cli.parsing.input_warnings import warn
 from raftsched.cli.parsing.periods import order_of, read_days, read_window
 from raftsched.cli.parsing.times import is_relative
 from raftsched.cli.parsing.values import parse_zone
-from raftsched.cli.schedules.options import parse_calendar_use, parse_time_or_delay
+from raftsched.cli.schedules.options import keeps_local_time, parse_calendar_use, parse_time_or_delay
 from raftsched.client import DependencyRule, FoldPolicy, GapPolicy, JobSpec, Node
-from raftsched.model import limits
+from raftsched.model import errors, limits
+from raftsched.model.cron_input import every_ms
 from raftsched.model.job_settings import SETTINGS, JobKind
 
 TIMES = ("run_at", "start", "end")
@@ -97,7 +99,7 @@ JOB_FIELDS = {
     "every": DURATION.with_description("An interval, such as '5m'."),
     "run_at": SCALAR.with_description("The time of a single run: '2030-01-31T09:00:00Z', or 'now'."),
     "delay": DURATION.with_description("The time from the first apply to a single run."),
-    "time_zone": _ZONE.with_description("The IANA zone of cron, and of times without an offset."),
+    "time_zone": _ZONE.with_description("The IANA zone of cron, of intervals of days, and of times without an offset."),
     "start": SCALAR.with_description("No tick comes before this time."),
     "end": SCALAR.with_description("No tick comes at or after this time."),
     "more_crons": list_of(TEXT).with_description("Further cron expressions."),
@@ -131,7 +133,7 @@ def job_spec(given: dict[str, Any], key_path: KeyPath, *, is_read_once: bool = F
     zone = given.pop("time_zone", None)
     times = {key: _time(given[key], zone, (*key_path, key), is_read_once=is_read_once) for key in TIMES if key in given}
     given.update(times)
-    if zone is not None and _has_expression(given):
+    if zone is not None and (_has_expression(given) or _is_local_interval(given, zone)):
         given["time_zone"] = zone.key
     elif zone is not None and not times:
         warn_at((*key_path, "time_zone"))("has no effect without a cron expression, or a time to read in it")
@@ -164,6 +166,16 @@ def _scheduled(value_type: ValueType, value: Any, key_path: KeyPath) -> dict[str
 def _has_expression(job: dict[str, Any]) -> bool:
     """Whether the job has a cron expression, other than one for an interval such as "@every 5m"."""
     return "cron" in job and not job["cron"][0].lstrip().lower().startswith(("@every", "rate"))
+
+
+def _is_local_interval(job: dict[str, Any], zone: ZoneInfo) -> bool:
+    """Whether the job has an interval, as `every` or as `cron`, that keeps the local time of its start."""
+    every = job.get("every")
+    if "cron" in job:
+        # The cluster reports an invalid expression.
+        with contextlib.suppress(errors.InvalidField):
+            every = timedelta(milliseconds=every_ms(job["cron"][0]) or 0)
+    return isinstance(job.get("start"), datetime) and keeps_local_time(every, zone.key)
 
 
 def _applicable_settings(given: dict[str, Any], inherited: Collection[str], key_path: KeyPath) -> dict[str, Any]:

@@ -4,6 +4,7 @@ import copy
 import dataclasses
 import re
 from collections.abc import Sequence
+from datetime import datetime
 from typing import Any
 
 import click
@@ -21,7 +22,9 @@ from raftsched.cli.parsing.scope import OneValue
 from raftsched.cli.parsing.values import NON_EMPTY, Keyword, parse_zone
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import cell, local_time, print_json, shortened
+from raftsched.cli.schedules.options import keeps_local_time
 from raftsched.client import EtagMismatch, Job, JobSpec, Retention, RetryPolicy, SyncClient
+from raftsched.client.messages.convert_schedules import is_interval
 from raftsched.model.handler_sets import is_job_of_host
 
 # The maximum number of read-modify-write attempts while other callers keep changing the job.
@@ -186,16 +189,27 @@ def _update(client: SyncClient, job_id: int, etag: str, changes: dict[str, Any])
         before = client.get(job_id, linearizable=True)
         if round_number == 0 and ("payload" in changes or "handler" in changes):
             check_payload(changes.get("handler", before.handler), changes.get("payload", before.payload) or b"")
-        wanted = dict(changes)
-        if before.cron is None and "cron" not in changes and (changes.get("start") or changes.get("end")):
-            # An interval schedule has no time zone. --tz only served to parse --start and --end.
-            wanted.pop("time_zone", None)
         try:
-            return before, client.update(job_id, etag=etag or before.etag, **wanted)
+            return before, client.update(job_id, etag=etag or before.etag, **_with_interval_zone(before, changes))
         except EtagMismatch:
             if etag:
                 raise
     raise EtagMismatch("The job keeps being changed concurrently; try again.")
+
+
+def _with_interval_zone(before: Job, changes: dict[str, Any]) -> dict[str, Any]:
+    """Returns the changes, in which an interval of whole days has the given time zone, or else keeps the job's."""
+    if "cron" in changes or "run_at" in changes:
+        return changes
+    start = changes.get("start")
+    every, zone = changes.get("every", before.every), changes.get("time_zone", before.time_zone)
+    was_local = before.cron is not None and is_interval(before.cron) and "start" not in changes
+    if (isinstance(start, datetime) or was_local) and keeps_local_time(every, zone):
+        return changes | {"every": every, "time_zone": zone}
+    if before.cron is None and (start is not None or changes.get("end")):
+        # --tz only served to parse --start and --end.
+        return {name: value for name, value in changes.items() if name != "time_zone"}
+    return changes
 
 
 def _without_default(option: click.Parameter) -> click.Parameter:

@@ -74,7 +74,8 @@ schedule_options = option_group(
         "--tz",
         type=ZONE,
         metavar="ZONE",
-        help="Time zone of times without an offset, and of --cron.  [default for --cron: UTC]",
+        help="Time zone of times without an offset, of --cron, and of whole days of --every that have a --start.  "
+        "[default for --cron: UTC]",
     ),
 )
 
@@ -94,18 +95,26 @@ def schedule_fields(options: dict[str, Any]) -> dict[str, Any]:
             raise click.UsageError(f"--{name} belongs to --cron or --every")
     if tz is not None and not crons and all(options[name] is None for name in ("run_at", "start", "end")):
         raise click.UsageError("--tz belongs to --cron, or to times without offset (--run-at, --start, --end)")
+    every = timedelta(milliseconds=options["every"]) if options["every"] is not None else None
+    start = time_or_delay(options["start"], tz, "--start") if options["start"] is not None else None
+    is_local = tz is not None and isinstance(start, datetime) and keeps_local_time(every, tz.key)
     return {
         "cron": crons[0] if crons else None,
         "more_crons": crons[1:],
-        "time_zone": tz.key if tz and crons else "",
-        "every": timedelta(milliseconds=options["every"]) if options["every"] is not None else None,
-        "start": time_or_delay(options["start"], tz, "--start") if options["start"] is not None else None,
+        "time_zone": tz.key if tz and (crons or is_local) else "",
+        "every": every,
+        "start": start,
         "end": time_or_delay(options["end"], tz, "--end") if options["end"] is not None else None,
         "exclude": options["exclude"],
         "gap": GapPolicy((options["gap"] or "unspecified").upper()),
         "fold": FoldPolicy((options["fold"] or "unspecified").upper()),
         "calendars": [calendar_option(text) for text in options["calendars"]],
     }
+
+
+def keeps_local_time(every: timedelta | None, zone: str) -> bool:
+    """Whether an interval that starts at a named time takes this zone, instead of only reading its start in it."""
+    return bool(every and not every % timedelta(days=1)) and zone not in ("", "UTC")
 
 
 def parse_time_option(text: str, tz: ZoneInfo | None, flag: str) -> datetime:

@@ -40,6 +40,42 @@ def test_a_job_is_paused_resumed_changed_triggered_and_deleted(cli: CommandLine)
     assert (code, error["reason"]) == (3, "JOB_NOT_FOUND")
 
 
+_BERLIN = "--tz Europe/Berlin --start 2090-03-20T09:00"
+_AT_NINE = "2090-03-20T08:00"
+
+
+@pytest.mark.parametrize(
+    ("created", "updated", "cron", "days"),
+    [
+        (f"--every 1d {_BERLIN}", "", "@every 1d", None),
+        (f"--every 36h {_BERLIN}", "", None, 1.5),
+        ("--every 1d --tz UTC --start 2090-03-20T08:00", "", None, 1),
+        ("--every 1h", f"--every 2d {_BERLIN}", "@every 2d", None),
+        ("--every 1d", _BERLIN, "@every 1d", None),
+        ("--every 12h", _BERLIN, None, 0.5),
+        (f"--every 1d {_BERLIN}", "--every 2d", "@every 2d", None),
+        (f"--every 1d {_BERLIN}", "--every 12h", None, 0.5),
+        ("--cron @daily --tz Europe/Berlin", "--every 2d --start 2090-03-20T09:00", "@every 2d", None),
+    ],
+)
+def test_an_interval_of_whole_days_keeps_its_time_zone(
+    cli: CommandLine, created: str, updated: str, cron: str | None, days: float | None
+) -> None:
+    job = cli.document("job", "create", "nobody.runs", "--queue", "unserved", *created.split())
+    if updated:
+        job = cli.document("job", "update", str(job["id"]), *updated.split())
+    assert (job["cron"], job["every_ms"]) == (cron, days and days * 86_400_000)
+    assert job["time_zone"] == ("Europe/Berlin" if cron else "")
+    assert job["next_run_time"].startswith(_AT_NINE)
+
+
+def test_an_interval_that_starts_now_names_no_local_time(cli: CommandLine) -> None:
+    schedule = ("--every", "1d", "--tz", "Europe/Berlin", "--start", "now")
+    job = cli.document("job", "create", "nobody.runs", "--queue", "unserved", *schedule)
+    assert job["time_zone"] == ""
+    assert datetime.fromisoformat(job["next_run_time"]) > datetime.now(UTC) + timedelta(hours=22)
+
+
 def test_settings_go_back_to_their_defaults(cli: CommandLine) -> None:
     plain = cli.document("job", "create", "nobody.runs", "--every", "1h", "--queue", "unserved")
     options = {

@@ -176,3 +176,13 @@ def test_a_value_out_of_range_is_a_json_error_with_its_field(setting: Any, field
     result = CliRunner().invoke(main, ("workflow", "create", str(file), "--json"))
     error = json.loads(result.stderr)["error"]
     assert (result.exit_code, error["reason"], error["field"]) == (2, "INVALID_FIELD", f"nodes[0].job.{field}")
+
+
+@pytest.mark.parametrize(
+    ("schedule", "zone"),
+    [({"every": "14d"}, "Europe/Berlin"), ({"cron": "@every 14d"}, "Europe/Berlin"), ({"every": "36h"}, "")],
+)
+def test_an_interval_of_whole_days_keeps_its_time_zone(schedule: dict[str, str], zone: str) -> None:
+    job = {"handler": "h", "time_zone": "Europe/Berlin", "start": "2090-01-03T09:00", **schedule}
+    (root,) = parse({"name": "a", "job": job})
+    assert (root.job.time_zone, root.job.start.isoformat()) == (zone, "2090-01-03T08:00:00+00:00")
