@@ -69,6 +69,18 @@ def test_an_interval_of_whole_days_keeps_its_time_zone(
     assert job["next_run_time"].startswith(_AT_NINE)
 
 
+def test_apply_gives_a_stored_interval_its_time_zone_once(cli: CommandLine, tmp_path: Path) -> None:
+    path, job = tmp_path / "jobs.json", {"handler": "nobody.runs", "queue": "unserved", "every": "1d"}
+    local = {"start": "2020-01-01T09:00", "time_zone": "Europe/Berlin"}
+    saved = []
+    for start in ({"start": "2020-01-01T08:00Z"}, local, local):
+        path.write_text(json.dumps({"application": "at-nine", "jobs": {"at-nine": job | start}}))
+        cli.text("apply", str(path))
+        saved.append(cli.document("job", "get", "at-nine"))
+    assert [one["time_zone"] for one in saved] == ["", "Europe/Berlin", "Europe/Berlin"]
+    assert saved[1]["etag"] == saved[2]["etag"]
+
+
 def test_an_interval_that_starts_now_names_no_local_time(cli: CommandLine) -> None:
     schedule = ("--every", "1d", "--tz", "Europe/Berlin", "--start", "now")
     job = cli.document("job", "create", "nobody.runs", "--queue", "unserved", *schedule)
