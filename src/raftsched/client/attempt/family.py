@@ -307,8 +307,7 @@ class Family:
             raise InvalidField("a child has no request_id or sender; the journal prevents duplicates", field=field)
         # A task's prepared call has its application's default namespace. The parent may be in another, and its children
         # must be there too.
-        spec = job.spec
-        return spec if spec.namespace == self._namespace else replace(spec, namespace=self._namespace)
+        return job.spec if job.spec.namespace == self._namespace else replace(job.spec, namespace=self._namespace)
 
 
 def _named(signals: tuple[str, ...]) -> str:

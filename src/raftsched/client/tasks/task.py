@@ -4,7 +4,7 @@ import copy
 import functools
 import weakref
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
 
@@ -120,7 +120,10 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
         at_most_once = bool(settings.get("at_most_once"))
         if source != "own" and (retry := self._origin._default_retry.policy(source, at_most_once=at_most_once)):
             settings = settings | {"retry": retry}
-        return TaskCall(self, payload, self._origin.namespace, settings)
+        namespace = self._origin.namespace
+        return TaskCall(
+            self, lambda: JobSpec(self.name, payload=payload, content_type=_JSON, namespace=namespace, **settings)
+        )
 
     def using(
         self,
@@ -292,22 +295,30 @@ class TaskDecorator(Protocol):
     def __call__(self, function: Callable[P, R], /) -> Task[P, R]: ...
 
 
-@dataclass(frozen=True, slots=True)
 class TaskCall(Generic[R_co]):
     """A task call that `Task.prepare` has encoded but not sent."""
 
-    task: Task[..., R_co]
-    _payload: bytes
-    _namespace: str
-    _settings: Mapping[str, Any]
+    __slots__ = ("_spec", "task")
+
+    def __init__(self, task: Task[..., R_co], spec: JobSpec | Callable[[], JobSpec]) -> None:
+        self.task, self._spec = task, spec
+
+    def __repr__(self) -> str:
+        return f"TaskCall(task={self.task!r}, spec={self.spec!r})"
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, TaskCall) and (self.task, self.spec) == (other.task, other.spec)
+
+    def __hash__(self) -> int:
+        return hash((self.task, self.spec))
 
     @property
     def spec(self) -> JobSpec:
         """The job that makes the call."""
-        # It is built on demand, because a flow prepares all its earlier children again at each wake.
-        return JobSpec(
-            self.task.name, payload=self._payload, content_type=_JSON, namespace=self._namespace, **self._settings
-        )
+        if not isinstance(self._spec, JobSpec):
+            # It is built on demand, because a flow prepares all its earlier children again at each wake.
+            self._spec = self._spec()
+        return self._spec
 
     @property
     def request_id(self) -> str | None:
