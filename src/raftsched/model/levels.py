@@ -60,6 +60,7 @@ PAYLOAD_BOUNDARIES = 9  # A job stores which of its executions were created befo
 CLEANUPS = 9  # A cancelled execution winds down, and then starts the jobs that its handler has named.
 ROUNDS = 9  # A flow can continue with a new payload and an empty journal, and a journal's bytes have a limit.
 UNCLAIMED_STEPS = 9  # A step's completion can stand for the claim of the next step.
+STOP_REASONS = 9  # A stopping handler's row says why its lease has ended.
 
 
 def require(needed: int, current: int, *, field: str) -> None:
