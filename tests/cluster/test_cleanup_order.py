@@ -94,7 +94,7 @@ def test_a_cancel_before_a_wait_or_the_next_round_is_no_failure(
 
 async def test_the_wait_for_a_step_is_bounded(node: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     assert interrupts._MAX_WAIT_S * 1000 < limits.STOP_WAIT_MAX_MS
-    # Long enough for a Started report, which the node answers with LEASE_LOST.
+    # Long enough for a Started report, at which the node repeats its order.
     monkeypatch.setattr(interrupts, "_MAX_WAIT_S", wait_s := 2.5)
     app, effects = App([node.addresses[1]], queues=["bounded"]), asyncio.Queue[tuple[object, float]]()
 

@@ -23,6 +23,7 @@ from tests.conformance.flows.scripts import (
 )
 from tests.conformance.programs.flows import HANDLER
 from tests.conformance.rules import rule
+from tests.unit.client.faulty_proxy import FaultyProxy
 from tests.waiting import DEADLINE_S, eventually
 
 pytestmark = [pytest.mark.cluster, pytest.mark.suite("sdks")]
@@ -157,6 +158,33 @@ async def test_a_step_learns_of_a_cancel_and_still_precedes_the_cleanup(world: W
         assert flow.asked == ["begun"]
         await cancel(flow)
         await flow.has_asked("charge")
+        await outlast_a_started_report(world)
+        assert refund.asked == []
+        await flow.answer_together(charge="charged")
+        await refund.has_asked("undo")
+        outcomes = {entry.name: entry.outcome async for entry in world.client.journal(execution.id)}
+        assert (outcomes["charge"], "ship" in flow.asked) == ("DONE", False)
+
+
+@rule("J21", "W48")
+@pytest.mark.parametrize("how", ["cancel", "replace"])
+async def test_a_stop_while_the_worker_is_disconnected_cuts_off_no_step(
+    world: World, node: str, interpreter: list[str], how: str
+) -> None:
+    async with FaultyProxy(node) as proxy, (world := World(world.client, proxy.address)).worker(interpreter):
+        refund = world.define(ask("undo"))
+        flow = world.define(on_cancel("refund", refund.name), CHARGE | {"heeds": True}, step("ship"), **held("charge"))
+        options = {"queue": world.queue, "key": world.queue, "retry": RetryPolicy(max_attempts=1)}
+        await world.client.create(HANDLER, payload=flow.name, **options)
+        await flow.has_asked("charge")
+        execution = await flow.execution()
+        proxy.may_connect.clear()
+        proxy.cut()
+        if how == "cancel":
+            await cancel(flow)
+        else:
+            await world.client.create(HANDLER, payload=world.define().name, if_running="replace", **options)
+        proxy.may_connect.set()
         await outlast_a_started_report(world)
         assert refund.asked == []
         await flow.answer_together(charge="charged")

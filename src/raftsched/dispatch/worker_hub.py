@@ -114,7 +114,7 @@ class WorkerHub:
         # Only the newest stream is used, because a firewall may have silently dropped an older one.
         for stream in self._streams.get(ended.session, [])[-1:]:
             for execution in ended.executions:
-                _order_stop(stream, ended, execution)
+                order_stop(stream, ended, execution)
 
     def session_ended(self, session: int, reason: str) -> None:
         """Sends SessionLost on every stream of a session that has ended, and closes them."""
@@ -184,7 +184,7 @@ class WorkerHub:
             question = next(self._next_question)
             self._questions[question] = (leased, is_relayed)
             self._questions.pop(question - MAX_OPEN_QUESTIONS, None)
-            stream.send(cancel_message(leased.execution, leased.token, worker_pb2.CANCEL_REASON_REQUESTED, question))
+            stream.send(_cancel_message(leased.execution, leased.token, worker_pb2.CANCEL_REASON_REQUESTED, question))
 
     def _relay_phase(self, leased: LeasedExecution, phase: RelayCancel.Phase) -> None:
         self._relay(RelayCancel(phase=phase, session=leased.session, execution=leased.execution, token=leased.token))
@@ -195,14 +195,14 @@ class WorkerHub:
                 response.set_result(dropped)
 
 
-def _order_stop(stream: ConnectedStream, ended: LeaseEnded, execution: int) -> None:
+def order_stop(stream: ConnectedStream, ended: LeaseEnded, execution: int) -> None:
     """Orders the worker to stop a handler, and to say when it has stopped if a key or a limit waits for that.
 
     A worker without exchanges does not know `awaits_stop`. It reports a stop only after the reason REQUESTED, so it
     gets that reason for a job key. Its handlers may rely on the reason REPLACED under an overlap policy, or on
     RUN_TIMEOUT, so then the node frees their places.
     """
-    message = cancel_message(execution, ended.token, ended.reason)
+    message = _cancel_message(execution, ended.token, ended.reason)
     if execution in ended.awaited:
         if stream.uses_exchanges:
             message.cancel_execution.awaits_stop = True
@@ -213,7 +213,7 @@ def _order_stop(stream: ConnectedStream, ended: LeaseEnded, execution: int) -> N
     stream.send(message)
 
 
-def cancel_message(execution: int, token: int, reason: int, question: int = 0) -> worker_pb2.ServerMessage:
+def _cancel_message(execution: int, token: int, reason: int, question: int = 0) -> worker_pb2.ServerMessage:
     """Returns a CancelExecution message. A `question` other than 0 requests a response."""
     cancel = worker_pb2.CancelExecution(
         execution_id=execution, token=token, question=question, reason=worker_pb2.CancelReason.Name(reason)

@@ -19,7 +19,7 @@ from raftsched.dispatch.lease_planner import has_large_payload
 from raftsched.dispatch.output_channel import OutputChannel
 from raftsched.dispatch.rounds import Rounds
 from raftsched.dispatch.standby_streams import STANDBY_GRANT_TIMEOUT_MS, renewed_with_unlisted
-from raftsched.dispatch.worker_hub import WorkerHub, cancel_message
+from raftsched.dispatch.worker_hub import WorkerHub, order_stop
 from raftsched.dispatch.worker_messages import (
     ack_commands,
     caused_by_suspension,
@@ -43,8 +43,17 @@ from raftsched.model.errors import (
 )
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.state.machine import Machine
-from raftsched.state.queries.executions import is_dead_letter_of
-from raftsched.state.results import Acknowledged, Leased, Rejected, Renewed, Result, SessionOpened, StartsClaimed
+from raftsched.state.queries.executions import is_dead_letter_of, stopping_handler
+from raftsched.state.results import (
+    Acknowledged,
+    Leased,
+    LeaseEnded,
+    Rejected,
+    Renewed,
+    Result,
+    SessionOpened,
+    StartsClaimed,
+)
 from raftsched.v1 import worker_pb2
 from raftsched.v1.access_pb2 import Grant
 
@@ -711,14 +720,22 @@ class WorkerStream:
         self._submit(command, 1, on_result)
 
     def _started(self, started: worker_pb2.Started) -> None:
+        """A worker repeats Started after it has lost a stream, and with it perhaps an order to stop."""
         command, ops = started_command(started)
+
+        def respond_on_core(stale: Sequence[int]) -> None:
+            token_of = {execution: lease.token for lease in started.leases for execution in lease.execution_ids}
+            view = self._core.machine.view()
+            for execution in stale:
+                if handler := stopping_handler(view, execution, self.session, token := token_of[execution]):
+                    ended = LeaseEnded.repeated_for(handler)
+                else:
+                    ended = LeaseEnded(self.session, token, [execution], worker_pb2.CANCEL_REASON_LEASE_LOST)
+                self._core.call_on_loop(partial(order_stop, self, ended, execution))
 
         def on_result(result: Result) -> None:
             if isinstance(result, Acknowledged) and result.stale:
-                token_of = {execution: lease.token for lease in started.leases for execution in lease.execution_ids}
-                for execution in result.stale:
-                    reason = worker_pb2.CANCEL_REASON_LEASE_LOST
-                    self.send(cancel_message(execution, token_of.get(execution, 0), reason))
+                self._core.post(partial(respond_on_core, result.stale))
 
         self._submit(command, ops, on_result)
 

@@ -15,6 +15,7 @@ from raftsched.model.errors import RaftschedError
 from raftsched.store.executions.dedup_rows import Named
 from raftsched.store.executions.families import Counts
 from raftsched.store.executions.note_rows import ProgressRow
+from raftsched.store.jobs.key_holders import StoppingHandler
 from raftsched.store.queues.limit_rows import LimitRow
 from raftsched.v1 import worker_pb2
 from raftsched.v1.child_pb2 import JournalEntry
@@ -469,6 +470,12 @@ class LeaseEnded:
     # Those of `executions` that keep a place until the worker reports that their handlers have stopped, each with
     # whether that includes a job key.
     awaited: Mapping[int, bool] = field(default_factory=dict)
+
+    @classmethod
+    def repeated_for(cls, handler: StoppingHandler) -> "LeaseEnded":
+        """Returns the notice again, for a worker that may have missed it."""
+        reason = handler.reason or worker_pb2.CANCEL_REASON_LEASE_LOST
+        return cls(handler.session, handler.token, [handler.execution], reason, {handler.execution: bool(handler.root)})
 
 
 @dataclass(slots=True)

@@ -289,16 +289,6 @@ async def test_columns_with_only_default_values_stay_empty(setup: Setup) -> None
     assert [kind.handler for kind in batch.kinds] == ["handler3"]
 
 
-async def test_a_started_execution_that_is_not_the_workers_any_more_is_cancelled(setup: Setup) -> None:
-    leases = [worker_pb2.LeasedExecutions(token=9, execution_ids=[5])]
-    await setup.stream.handle(WorkerMessage(started=worker_pb2.Started(leases=leases, started_ms=1)))
-    (message,) = setup.resolve(Acknowledged([5]))
-    assert message is not None
-    assert message.cancel_execution == worker_pb2.CancelExecution(
-        execution_id=5, token=9, reason="CANCEL_REASON_LEASE_LOST"
-    )
-
-
 async def test_a_release_that_the_quorum_did_not_take_is_submitted_again(
     setup: Setup, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -23,7 +23,7 @@ from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs import key_holders
 from raftsched.store.jobs.key_holders import StoppingHandler
-from raftsched.v1.worker_pb2 import CANCEL_REASON_LEASE_LOST, CANCEL_REASON_REQUESTED
+from raftsched.v1.worker_pb2 import CANCEL_REASON_REQUESTED
 
 
 def graces_ms(context: ApplyContext, row: rows.SessionRow, leased: ExecutionBatch) -> Ints | None:
@@ -60,5 +60,4 @@ def on_return(context: ApplyContext, session: int) -> None:
             notices.append(LeaseEnded(session, token, cancelled, CANCEL_REASON_REQUESTED))
     for one in list(key_holders.handlers(context.writer, session)):
         key_holders.put(context.writer, one._replace(until_ms=context.now_ms + STOP_WAIT_MAX_MS).rows())
-        awaited = {one.execution: bool(one.root)}
-        notices.append(LeaseEnded(session, one.token, [one.execution], CANCEL_REASON_LEASE_LOST, awaited))
+        notices.append(LeaseEnded.repeated_for(one))

@@ -14,7 +14,7 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
-from raftsched.state.results import Acknowledged
+from raftsched.state.results import Acknowledged, LeaseEnded
 from raftsched.state.rules.children import returning
 from raftsched.state.rules.executions import (
     current_handler,
@@ -32,6 +32,7 @@ from raftsched.state.rules.occurrences import start_deadline
 from raftsched.store import arrays, id_columns, keys, rows
 from raftsched.store.arrays import Ints
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.v1.worker_pb2 import CANCEL_REASON_REQUESTED
 
 # The most executions that one command may report. More would delay the commands behind it in the log.
 MAX_EXECUTIONS = 20_000
@@ -82,6 +83,18 @@ def _stored_results(blocks: Sequence[command_pb2.CompletedBlock], reported: Sequ
 
 
 def apply_started(context: ApplyContext, command: command_pb2.Started) -> Acknowledged:
+    """Also repeats the requests to stop these executions, which a disconnected worker has missed."""
+    result = start_reported(context, command)
+    found, _ = context.executions.find(arrays.unpack(b"".join([block.executions for block in command.blocks])))
+    if cancelled := found.where(found.causes & rows.CANCEL_REQUESTED != 0):
+        for execution_key, execution_row in cancelled.where(is_in(cancelled, [ExecutionState.RUNNING])).items():
+            session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
+            notice = LeaseEnded(session, token, [keys.unpack_id(execution_key)], CANCEL_REASON_REQUESTED)
+            context.effects.leases_ended.append(notice)
+    return result
+
+
+def start_reported(context: ApplyContext, command: command_pb2.Started) -> Acknowledged:
     """Sets LEASED executions to RUNNING. Raises InvalidField."""
     _check_blocks(command.blocks)
     check_time(command.started_ms, "started_ms")

@@ -26,7 +26,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateForbids, KeyNotOwned, LeaseOver
 from raftsched.model.transitions import TERMINAL, ExecutionState
-from raftsched.state.commands.acknowledge import apply_started
+from raftsched.state.commands.acknowledge import start_reported
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, KeyClaimed, KeysChanged, NextStepClaimed, Rejected
 from raftsched.state.rules import timed_keys
@@ -185,7 +185,7 @@ class _Changes:
                 command_pb2.LeasedBlock(token=token, executions=keys.pack_id(one))
                 for one, token in self.started.items()
             ]
-            apply_started(self._context, command_pb2.Started(blocks=blocks, started_ms=self._context.now_ms))
+            start_reported(self._context, command_pb2.Started(blocks=blocks, started_ms=self._context.now_ms))
 
 
 def _occurrence(context: ApplyContext, execution: int) -> bytes:

@@ -36,6 +36,7 @@ from raftsched.store import arrays, id_columns, keys
 from raftsched.store.arrays import Ints, Mask
 from raftsched.store.executions import similar_texts
 from raftsched.store.executions.batch import ExecutionBatch
+from raftsched.v1.worker_pb2 import CANCEL_REASON_RUN_TIMEOUT
 
 _SNOOZE_FAILS = b"the attempt ended unfinished, and at_most_once forbids starting it again: "
 
@@ -108,7 +109,7 @@ def _end_attempts(context: ApplyContext, leased: ExecutionBatch, report: _Report
         run_ms = run_times.lengths_ms(stopped, started_ms[has_ended], ended_ms[has_ended])
         lease_blocks.end(context, stopped, run_ms, context.circuit_rules.least_slot_ms(context, stopped))
     if len(stopped) < len(leased):
-        stopping_handlers.end_leases(context, leased.where(~has_ended))
+        stopping_handlers.end_leases(context, leased.where(~has_ended), CANCEL_REASON_RUN_TIMEOUT)
     is_snooze = np.array(report.snoozes)[positions]
     if True in report.snoozes:
         is_repeat = is_snooze & at_most_once.have_begun(context, leased)

@@ -46,7 +46,8 @@ def expire(context: ApplyContext, key: bytes) -> None:
         _put_timer(context, context.now_ms + RECHECK_MS - REPORT_GRACE_MS, session, token, value)
     if not (over := proven):
         return
-    awaited = stopping_handlers.end_leases(context, ExecutionBatch.of_rows(*zip(*over, strict=True)))
+    reason = worker_pb2.CANCEL_REASON_RUN_TIMEOUT
+    awaited = stopping_handlers.end_leases(context, ExecutionBatch.of_rows(*zip(*over, strict=True)), reason)
     error = f"run timeout of {timeout_ms} ms exceeded"
     failure = failures.Failure(0, time_ms, error, classes=(RUN_TIMEOUT_CLASS,))
     ended = ExecutionBatch.of_rows(*zip(*sorted(over), strict=True))
@@ -55,7 +56,6 @@ def expire(context: ApplyContext, key: bytes) -> None:
     # Few rows are written for a whole lease block, but each execution counts against the command's budget.
     context.writer.written_rows += len(over)
     executions = [keys.unpack_id(execution_key) for execution_key, _ in over]
-    reason = worker_pb2.CANCEL_REASON_RUN_TIMEOUT
     context.effects.leases_ended.append(LeaseEnded(session, token, executions, reason, awaited))
 
 

@@ -18,7 +18,7 @@ from raftsched.store.executions import attempt_rows, families, output_rows, shar
 from raftsched.store.executions.index import change_ms
 from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.store.executions.table import REMOVED_RESULT, ExecutionReader
-from raftsched.store.jobs import job_table, key_rows, movable_payloads
+from raftsched.store.jobs import job_table, key_holders, key_rows, movable_payloads
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.jobs.step_names import StepName, step_name
 from raftsched.store.records import tombstones
@@ -76,6 +76,12 @@ def is_dead_letter_of(view: View, execution: int, session: int, token: int) -> b
         and execution_row[rows.EXECUTION_STATUS] == ExecutionState.DEAD_LETTER
         and execution_row[rows.EXECUTION_LEASE] == keys.lease(session, token)
     )
+
+
+def stopping_handler(view: View, execution: int, session: int, token: int) -> key_holders.StoppingHandler | None:
+    """Returns the handler that ran the execution under this lease, if the cluster is waiting for it to stop."""
+    found = key_holders.handlers_of(view, execution)
+    return next((one for one in found if (one.session, one.token) == (session, token)), None)
 
 
 def leases_except(view: View, session: int, tokens: Container[int], limit: int) -> dict[int, list[int]]:

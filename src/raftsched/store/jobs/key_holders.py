@@ -11,7 +11,7 @@ unfinished children. state/rules/job_keys/holders.py has the rules. A key begins
     JOBS, attempt, job u64 -> empty         the same in reverse
 
 An attempt is (execution u64, token u64), since several attempts of one execution may have timed out. Rows that
-earlier releases wrote may have no token there, and no profile at the end of the value.
+earlier releases wrote may have no token there, and no profile or reason at the end of the value.
 """
 
 import struct
@@ -45,21 +45,25 @@ class StoppingHandler(NamedTuple):
     root: Root
     # The profile whose limits it counts against. With 0, it counts only against `concurrency_key`.
     profile: int
+    # The raftsched.v1.CancelReason for which it must stop; 0 if that is not known.
+    reason: int
 
     @classmethod
     def unpack(cls, value: bytes) -> "StoppingHandler":
         tail = value[_HANDLER.size :]
         root = tail[:_ROOT_BYTES] if len(tail) >= _ROOT_BYTES else b""
-        return cls._make((*_HANDLER.unpack_from(value), root, int.from_bytes(tail[len(root) :])))
+        profile, reason = tail[len(root) :][: _PROFILE.size], tail[len(root) + _PROFILE.size :]
+        return cls._make((*_HANDLER.unpack_from(value), root, int.from_bytes(profile), int.from_bytes(reason)))
 
     @property
     def attempt(self) -> bytes:
         return keys.pack_id(self.execution) + keys.pack_id(self.token)
 
     def rows(self) -> dict[bytes, bytes]:
-        attempt, value = keys.pack_id(self.execution), _HANDLER.pack(*self[:-2]) + self.root
+        attempt, value = keys.pack_id(self.execution), _HANDLER.pack(*self[:-3]) + self.root
         if self.profile:
             attempt, value = self.attempt, value + _PROFILE.pack(self.profile)
+            value += bytes((self.reason,)) if self.reason else b""
         own = HANDLER + attempt
         found = {own: value, BY_SESSION + keys.pack_id(self.session) + attempt: b""}
         return found | ({BY_KEY + self.root + own: b""} if self.root else {})

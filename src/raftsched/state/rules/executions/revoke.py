@@ -48,7 +48,7 @@ def revoke_all(context: ApplyContext, executions: Sequence[tuple[bytes, bytes]],
 
 def _end_lease(context: ApplyContext, lease: bytes, leased: dict[bytes, bytes], reason: int) -> None:
     """Removes executions, given as rows by key, from their lease block, and has their handlers stopped."""
-    awaited = stopping_handlers.end_leases(context, ExecutionBatch.of_rows([*leased], [*leased.values()]))
+    awaited = stopping_handlers.end_leases(context, ExecutionBatch.of_rows([*leased], [*leased.values()]), reason)
     session, token = keys.unpack_pair(lease)
     context.effects.leases_ended.append(LeaseEnded(session, token, [*map(keys.unpack_id, leased)], reason, awaited))
 

@@ -4,6 +4,7 @@ A *stopping handler* counts against all limits, keys and shares of its lease, an
 (occurrences/deferral.py).
 """
 
+from raftsched.model import levels
 from raftsched.model.limits import STOP_WAIT_MAX_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions import at_most_once, lease_blocks, unfinished
@@ -13,10 +14,13 @@ from raftsched.store.jobs import job_table, key_holders, predecessors
 from raftsched.store.jobs.key_holders import StoppingHandler
 
 
-def end_leases(context: ApplyContext, leased: ExecutionBatch) -> dict[int, bool]:
-    """Turns leased executions into stopping handlers. Returns the value of `LeaseEnded.awaited`."""
+def end_leases(context: ApplyContext, leased: ExecutionBatch, reason: int) -> dict[int, bool]:
+    """Turns leased executions into stopping handlers. Returns the value of `LeaseEnded.awaited`.
+
+    `reason` is a raftsched.v1.CancelReason. It is stored, because the worker may miss the order to stop.
+    """
     context.accounts.keep_running(leased)
-    handlers = [_handler_of(context, *execution) for execution in leased.items()]
+    handlers = [_handler_of(context, *execution, reason) for execution in leased.items()]
     for handler in handlers:
         key_holders.put(context.writer, handler.rows())
     context.limits.count_stopping(handlers, 1)
@@ -56,7 +60,7 @@ def _list(context: ApplyContext, packed_job: bytes, attempt: bytes) -> None:
     unfinished.set_deferring(context, packed_job)
 
 
-def _handler_of(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> StoppingHandler:
+def _handler_of(context: ApplyContext, execution_key: bytes, execution_row: bytes, reason: int) -> StoppingHandler:
     row = rows.ExecutionRow.unpack(execution_row)
     profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
     return StoppingHandler(
@@ -68,4 +72,5 @@ def _handler_of(context: ApplyContext, execution_key: bytes, execution_row: byte
         concurrency_key=profile.concurrency_key,
         root=key_holders.root_of(context.writer, row.job),
         profile=row.profile,
+        reason=reason if context.level >= levels.STOP_REASONS else 0,
     )

@@ -173,7 +173,8 @@ def test_a_run_that_was_replaced_during_the_silence_keeps_its_key_until_it_has_s
     assert (states(node, [execution]), len(node.lease(other).executions)) == (["CANCELLED"], 0)
 
     node.renew(session, token)
-    assert [(one.executions, execution in one.awaited) for one in node.effects.leases_ended] == [([execution], True)]
+    reason = worker_pb2.CANCEL_REASON_REPLACED
+    assert node.effects.leases_ended == [LeaseEnded(session, token, [execution], reason, {execution: False})]
     assert not node.lease(other).executions
     node.release(token, [execution])
     assert len(node.lease(other).executions) == 1
