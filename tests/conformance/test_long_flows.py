@@ -365,3 +365,18 @@ async def test_no_step_begins_after_a_cancel(world: World, interpreter: list[str
             # The cleanup shows that the handler has ended.
             await refund.has_asked("undo")
             assert flow.asked[-1] == "charge"
+
+
+@rule("J23", "J8")
+async def test_no_patch_applies_where_a_killed_run_may_have_begun_a_step(world: World, interpreter: list[str]) -> None:
+    patched = block("patch", step("new"), otherwise=[step("old")], name="provider")
+    async with world.worker(interpreter):
+        # To the cluster, a handler at this question looks like one in an unclaimed step.
+        killed = await world.start(step("first"), ask("next"), **held("next"))
+        failed = await world.start(step("first"), ask("next"), next=["broken"])
+        await killed.has_asked("next")
+        await failed.dead_letter()
+    killed.script = failed.script = step("first"), patched
+    async with world.worker(interpreter):
+        await failed.replay()
+        assert (await killed.notes(), await failed.notes()) == (["first", "old"], ["first", "new"])

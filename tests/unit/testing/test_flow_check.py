@@ -168,6 +168,28 @@ def test_a_patch_answers_as_in_a_real_run_and_is_not_stored(cluster: LocalCluste
     assert answers == [False, True]
 
 
+def test_no_patch_applies_where_a_run_was_cut_off_after_a_step(cluster: LocalCluster) -> None:
+    answers = []
+
+    async def hanging(ctx: Context) -> None:
+        await ctx.astep("load", effect, "load")
+        await asyncio.Event().wait()
+
+    def patched(ctx: Context) -> None:
+        ctx.step("load", effect, "load")
+        answers.append(ctx.patched("provider"))
+        raise Snooze(3_600)
+
+    cluster.add_worker(old := app_with(hanging))
+    cluster.raise_errors = False
+    cluster.client.create("flow", run_timeout=1, retry=RetryPolicy(initial_backoff=60))
+    cluster.run_until_idle()
+    assert check(cluster, app_with(patched)) == PASSED
+    cluster.replace_worker(old, app_with(patched))
+    cluster.advance(600)
+    assert answers == [False, False]
+
+
 def test_a_rollback_before_a_patch_fails(cluster: LocalCluster) -> None:
     start(cluster, lambda ctx: inserts_a_step(ctx) if ctx.patched("audit") else None)
     assert problem_of(cluster, waits).would_fail

@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 # Calls a blocking function outside the event loop.
 InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
+# The patch by which a dry run learns whether it has come to the end of its journal.
+_PROBING_PATCH = "raftsched.check"
 
 
 class Problem(NamedTuple):
@@ -49,8 +51,10 @@ class _UnfinishedKey(Suspended):
 class DryRun:
     """One dry run, which is also its context's `Calls`. The handler's threads and asyncio tasks share it."""
 
-    def __init__(self, block: LeaseBlock, calls: Calls) -> None:
+    def __init__(self, block: LeaseBlock, calls: Calls, *, may_lack_step: bool) -> None:
+        """`may_lack_step` is that field of the journal's summary."""
         self._calls = calls
+        self._may_lack_step = may_lack_step
         block.calls = self
         self._context = Context(block, 0, block.received_ms)
         # Why the check has first stopped the handler, unless the run had ended by then. Later events do not count.
@@ -131,7 +135,7 @@ class DryRun:
     async def _is_past_journal(self) -> bool:
         """A patch that the journal lacks applies only after the last entry (J8)."""
         with contextlib.suppress(RaftschedError, Suspended):
-            return await self._context.apatched("raftsched.check")
+            return await self._context.apatched(_PROBING_PATCH)
         return False
 
     def _problem(self, error: BaseException | None) -> Problem | None:
@@ -156,7 +160,8 @@ class DryRun:
     async def _answer(self, request: Any, response_type: type[Message], read: read_only.Read) -> Message:
         """Answers a change as the cluster would, as far as reads can tell. The default is an empty response."""
         if isinstance(request, child_pb2.AmendJournalRequest):
-            return child_pb2.AmendJournalResponse(patched=bool(request.patch))
+            applies = request.patch == _PROBING_PATCH or bool(request.patch and not self._may_lack_step)
+            return child_pb2.AmendJournalResponse(patched=applies)
         if isinstance(request, dedup_pb2.ClaimRequest) and not request.HasField("step"):
             return await self._claim(request, read)
         if getattr(request, "token", 0):

@@ -274,7 +274,8 @@ class _Check:
             return _unserved("flow", queue)
         if self._hangs[name] < _MAX_HANGS:
             try:
-                dry_run = DryRun(await self._lease(flow), self._calls)
+                may_lack_step = flow.execution.journal.may_lack_step
+                dry_run = DryRun(await self._lease(flow), self._calls, may_lack_step=may_lack_step)
             except JobNotFound as error:
                 return Problem(str(error))
             try:

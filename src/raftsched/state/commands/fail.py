@@ -14,10 +14,11 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
+from raftsched.model.retry import OUTCOME_UNKNOWN_CLASS, RUN_TIMEOUT_CLASS
 from raftsched.state.commands.acknowledge import check_total, release
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
 from raftsched.state.results import Acknowledged
-from raftsched.state.rules.children import cancelling, waiting
+from raftsched.state.rules.children import cancelling, journal, waiting
 from raftsched.state.rules.executions import (
     at_most_once,
     batch_failures,
@@ -34,11 +35,13 @@ from raftsched.state.rules.job_keys import holders
 from raftsched.state.rules.metrics import event_counters
 from raftsched.store import arrays, id_columns, keys
 from raftsched.store.arrays import Ints, Mask
-from raftsched.store.executions import similar_texts
+from raftsched.store.executions import journals, similar_texts
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.v1.worker_pb2 import CANCEL_REASON_RUN_TIMEOUT
 
 _SNOOZE_FAILS = b"the attempt ended unfinished, and at_most_once forbids starting it again: "
+# The classes of failures with which a worker reports that it has cut a handler off.
+_CUT_OFF_CLASSES = frozenset((RUN_TIMEOUT_CLASS, OUTCOME_UNKNOWN_CLASS))
 
 
 class _Report:
@@ -90,6 +93,7 @@ def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Acknowledged
         is_kept = ~_release_missing_handlers(context, leased, [report.details[at] for at in positions.tolist()])
         leased, positions = leased.where(is_kept), positions[is_kept]
     if leased:
+        _close_journals(context, leased, report, positions)
         _end_attempts(context, leased, report, positions)
     holders.on_reports(context, report.ended_blocks, leased, stale)
     event_counters.stale(context, stale)
@@ -98,6 +102,16 @@ def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Acknowledged
 
 def _have_failed_already(found: ExecutionBatch) -> Mask:
     return np.array(list(map(failures.failed_already, found.rows())), np.bool_)
+
+
+def _close_journals(context: ApplyContext, leased: ExecutionBatch, report: _Report, positions: Ints) -> None:
+    if not context.writer.has_rows(context.tables.families):
+        return
+    for one in journals.among(context.writer, leased.ids.tolist()):
+        at = leased.ids.searchsorted(one.execution)
+        position = positions.item(at)
+        if not report.still_runs[position] and _CUT_OFF_CLASSES.isdisjoint(report.details[position].classes):
+            journal.on_orderly_end(context, one, leased["token"].item(at))
 
 
 def _end_attempts(context: ApplyContext, leased: ExecutionBatch, report: _Report, positions: Ints) -> None:

@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionNotFound
+from raftsched.model.transitions import ExecutionState
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import families, journals, signal_rows
@@ -28,6 +29,7 @@ from raftsched.v1.job_pb2 import ChildCounts
 
 _PAGE_BYTES = 1024 * 1024
 _CALLED_AGAIN = "A replay has called this step again, so its own error is no longer kept."
+_BETWEEN_RUNS = (ExecutionState.PENDING, ExecutionState.FAILED, ExecutionState.SNOOZED, ExecutionState.DEAD_LETTER)
 
 
 class JournalPage(NamedTuple):
@@ -41,7 +43,11 @@ def summary_of(view: View, execution: int) -> JournalSummary | None:
     journal = journals.of_execution(view, execution)
     if journal is None or not (journal.length or journal.warning or journal.round):
         return None
-    return JournalSummary(entries=journal.length, warning=journal.warning, round=journal.round)
+    summary = JournalSummary(entries=journal.length, warning=journal.warning, round=journal.round)
+    if journal.is_open_ended and (execution_row := ExecutionReader(view).get(keys.pack_id(execution))):
+        row = rows.ExecutionRow.unpack(execution_row)
+        summary.may_lack_step = row.token != journal.unclaimed_token or row.status in _BETWEEN_RUNS
+    return summary
 
 
 def list_entries(view: View, execution: int, *, start: int = 0, limit: int, with_counts: bool = True) -> JournalPage:

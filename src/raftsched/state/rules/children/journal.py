@@ -15,6 +15,7 @@ Invariants:
   child of a parent that allows it (store/executions/trees.py).
 * Entries are only appended, and a DONE step never changes. Only a user's replay from an entry forgets any.
 * Applying a command twice is like applying it once, also after later commands of its run.
+* No patch is appended where an earlier run may have begun a step without a claim (steps.py).
 * A replay takes the journal over together with the family, or else neither (replaying.py).
 
 Earlier releases wrote executions without a journal, whose steps are dedup keys and whose timeouts are rows of their
@@ -60,6 +61,11 @@ class Run:
     def find(self, identity: bytes) -> StoredJournalEntry | None:
         return journals.find(self._writer, self.journal.id, identity)
 
+    @property
+    def may_lack_step(self) -> bool:
+        """Whether an earlier run may have begun a step after the last entry."""
+        return self.journal.is_open_ended and self.journal.unclaimed_token != self.token
+
     def check_room(self) -> None:
         """Raises InvalidField if the journal is full."""
         if problem := self.why_full():
@@ -82,6 +88,7 @@ class Run:
         if self.journal.unclaimed_token != self.token or entry.type == JOURNAL_ENTRY_TYPE_WAIT:
             # An earlier run's step is too late now, and no step runs beside a wait.
             self.journal.unclaimed_token = self.journal.unclaimed_ms = 0
+        self.journal.is_open_ended = False
         journals.append(self._writer, self.journal, identity, stored)
         return stored
 
@@ -139,6 +146,13 @@ def warn(context: ApplyContext, journal: StoredJournal, text: str) -> None:
         journals.put(context.writer, journal)
 
 
+def on_orderly_end(context: ApplyContext, journal: StoredJournal, token: int) -> None:
+    """Call when the run under this lease has ended without being cut off. Each of its steps has an entry then."""
+    if journal.is_open_ended and journal.unclaimed_token == token:
+        journal.is_open_ended = False
+        journals.put(context.writer, journal)
+
+
 def go_past_failures(context: ApplyContext, journal: StoredJournal, token: int) -> None:
     """Flags as handled the failures that the run under this lease has got. Call when it goes on, or returns."""
     writer = context.writer
@@ -182,13 +196,7 @@ def apply_amend_journal(context: ApplyContext, command: AmendJournalRequest) -> 
     if not journals.covers(writer, command.token):
         raise InvalidField("belongs to a lease without a journal", field="token")
     spawns = [parents.spawn_of(context, execution, one, field="unhandled_spawns") for one in command.unhandled_spawns]
-    # The journal of an older execution does not show how far it has come, so it keeps to the old code.
-    is_patched = bool(command.patch) and not journals.predates_journals(writer, run.journal.id)
-    if is_patched and not run.find(identity := journals.identity_of(JOURNAL_ENTRY_TYPE_PATCH, command.patch)):
-        run.check_room()
-        patch = JournalEntry(type=JOURNAL_ENTRY_TYPE_PATCH, name=command.patch, concurrent=command.concurrent)
-        patch.outcome = JOURNAL_OUTCOME_DONE
-        run.append(identity, patch)
+    is_patched = bool(command.patch) and _patch(context, run, command)
     if command.warning:
         run.journal.warning = command.warning[: limits.JOURNAL_WARNING_MAX_LENGTH]
         run.journal.warning_token = command.token
@@ -200,6 +208,20 @@ def apply_amend_journal(context: ApplyContext, command: AmendJournalRequest) -> 
         if not spawn.cancelled:
             unhandle_spawn(context, run.journal, spawn)
     return JournalAmended(is_patched)
+
+
+def _patch(context: ApplyContext, run: Run, command: AmendJournalRequest) -> bool:
+    """Appends the patch if it is new and applies. Returns whether it applies."""
+    if run.find(identity := journals.identity_of(JOURNAL_ENTRY_TYPE_PATCH, command.patch)):
+        return True
+    # If the journal does not show how far the execution has come, it keeps to the old code.
+    if run.may_lack_step or journals.predates_journals(context.writer, run.journal.id):
+        return False
+    run.check_room()
+    patch = JournalEntry(type=JOURNAL_ENTRY_TYPE_PATCH, name=command.patch, concurrent=command.concurrent)
+    patch.outcome = JOURNAL_OUTCOME_DONE
+    run.append(identity, patch)
+    return True
 
 
 def check_amendment(command: AmendJournalRequest) -> None:

@@ -100,7 +100,7 @@ def forget_from(context: ApplyContext, execution: int, execution_row: bytes, fro
         cleanups.reopen_before(context, journal.id, stored.entry)
     for spawned in cut.spawns:
         journals.replace(writer, journal.id, spawned)
-    journal.length = cut.forgotten[0].entry.position
+    journal.length, journal.is_open_ended = cut.forgotten[0].entry.position, False
     journal.value_bytes = max(0, journal.value_bytes - sum(journals.value_bytes(one.entry) for one in cut.forgotten))
     journals.put(writer, journal)
     if family := families.of_execution(writer, execution):

@@ -53,6 +53,8 @@ def _may_be_too_early(context: ApplyContext, family: Family) -> bool:
 
 def _suspend(context: ApplyContext, family: Family, execution_row: bytes, result: bytes) -> None:
     row, execution_key = rows.ExecutionRow.unpack(execution_row), keys.pack_id(family.execution)
+    if own := journals.of_execution(context.writer, family.execution):
+        journal.on_orderly_end(context, own, row.token)
     wait = Wait(row.token, context.now_ms, returned=True, result=result)
     context.writer.put(context.tables.families, families.wait_key(family), wait.pack())
     failures.schedule_retry(context, execution_key, execution_row, SNOOZE[row.status], NEVER_MS, 0, row.error)

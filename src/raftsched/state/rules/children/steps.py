@@ -5,6 +5,9 @@ newest entry of a name ever changes. A command may lack its `StepCall`. A failed
 
 A success can stand for the claim of the run's next new step, if that claim would only have appended an entry. The
 *unclaimed* step then gets its entry with its own completion, or with a claim that its worker sends if it takes long.
+
+Until then the journal is *open-ended*. If the run is cut off, it stays so until the next entry, and no new patch
+applies at its end: the step that the patch replaces may have taken effect.
 """
 
 from raftsched.internal.v1.command_pb2 import ClaimKey, CompleteKey
@@ -132,8 +135,12 @@ def complete(context: ApplyContext, command: CompleteKey) -> Done | NextStepClai
     has_grown, claims_next = run.count_value(entry), call.claims_next and _may_claim_next(context, run, entry)
     if claims_next:
         run.journal.unclaimed_token, run.journal.unclaimed_ms = command.token, context.now_ms
+        run.journal.is_open_ended = True
     elif is_unclaimed:
         run.journal.unclaimed_token = run.journal.unclaimed_ms = 0
+        # The next run may have read the journal without this entry.
+        newest = rows.number_at(execution_row, rows.EXECUTION_TOKEN)
+        run.journal.is_open_ended = newest != command.token and parents.is_leased(execution_row, newest)
     if is_unclaimed:
         journals.append(context.writer, run.journal, identity, stored)
     else:
@@ -180,6 +187,8 @@ def _may_claim_next(context: ApplyContext, run: Run, finished: JournalEntry) -> 
         and finished.outcome == JOURNAL_OUTCOME_DONE
         and journal.length + 1 < limits.JOURNAL_MAX_ENTRIES
         and not run.why_full()
+        # The end of this run must not close a journal that another has left open-ended.
+        and not run.may_lack_step
         and parents.is_leased(execution_row, run.token)
         and step_keys.are_all_new(context.writer, journal)
         and not _is_spared(context, run)

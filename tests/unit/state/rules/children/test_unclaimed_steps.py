@@ -8,9 +8,11 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import KeyNotOwned
+from raftsched.model.retry import OUTCOME_UNKNOWN_CLASS, RUN_TIMEOUT_CLASS, SHUTDOWN_CLASS
+from raftsched.state.queries.journal import summary_of
 from raftsched.state.results import Done, KeyClaimed, NextStepClaimed
 from tests.unit.state.support import remains
-from tests.unit.state.support.flows import DECLINED, Flow
+from tests.unit.state.support.flows import DECLINED, Flow, settle
 from tests.unit.state.support.machines import Node
 
 REPLAYS = [{}, {"from_entry": "first"}, {"afresh": True}]
@@ -158,3 +160,111 @@ def test_the_previous_level_ignores_both_fields(node: Node) -> None:
     flow = Flow(node)
     assert not completes(flow)
     node.refused(KeyNotOwned, unclaimed(flow))
+
+
+# --- patches ---
+
+
+def applies(flow: Flow) -> bool:
+    """Asks for a new patch, and checks that the journal's summary has foretold the answer."""
+    summary = summary_of(flow.node.machine.view(), flow.id)
+    is_patched = flow.amend(patch="provider")
+    assert is_patched != bool(summary and summary.may_lack_step)
+    return is_patched
+
+
+def run_again(flow: Flow, **failure: Any) -> None:
+    flow.node.do(command_pb2.Fail(failures=[{"token": flow.token, "execution": flow.id, **failure}]))
+    flow.node.advance(3_000)
+    flow.node.renew(flow.session)
+    flow.lease()
+
+
+def test_no_patch_applies_where_a_lost_run_may_have_begun_a_step(node: Node) -> None:
+    flow, _ = granted(node)
+    flow.lose_lease()
+    assert not applies(flow)
+    # The old branch may make no call.
+    flow.retry()
+    assert not applies(flow)
+    flow.die()
+    flow.replay()
+    assert (applies(flow), flow.outcomes()) == (False, "DONE")
+    assert completes(flow, "second")
+    assert applies(flow)
+
+
+@pytest.mark.parametrize(
+    ("failure", "is_orderly"),
+    [
+        ({}, True),
+        ({"snooze": True, "retry_after_ms": 1}, True),
+        ({"snooze": True, "retry_after_ms": 1, "error_classes": [SHUTDOWN_CLASS]}, True),
+        ({"error_classes": [RUN_TIMEOUT_CLASS]}, False),
+        ({"error_classes": [OUTCOME_UNKNOWN_CLASS]}, False),
+        ({"still_runs": True}, False),
+    ],
+    ids=str,
+)
+def test_a_patch_applies_after_a_report_unless_the_run_was_cut_off(
+    node: Node, failure: dict[str, Any], is_orderly: bool
+) -> None:
+    flow, _ = granted(node)
+    run_again(flow, **failure)
+    assert applies(flow) == is_orderly
+
+
+def test_a_patch_applies_in_the_run_that_has_the_grant_and_in_later_ones(node: Node) -> None:
+    flow, _ = granted(node)
+    assert applies(flow)
+    assert completes(flow, "second")
+    flow.lose_lease()
+    assert flow.amend(patch="provider")
+
+
+@pytest.mark.parametrize("call", ["wait", "spawn", "cleanup"])
+def test_a_patch_applies_if_the_lost_run_made_another_call(node: Node, call: str) -> None:
+    flow, _ = granted(node)
+    calls = {"wait": lambda: flow.check(signal="go"), "spawn": lambda: flow.spawn(1), "cleanup": flow.on_cancel}
+    calls[call]()
+    flow.lose_lease()
+    assert applies(flow)
+
+
+def test_a_patch_applies_after_an_early_return(node: Node) -> None:
+    (flow := Flow(node)).spawn(1)
+    assert completes(flow)
+    node.ack(flow.token, [flow.id])
+    flow.run_children(1, fail=True)
+    settle(node)
+    flow.replay()
+    assert applies(flow)
+
+
+@pytest.mark.parametrize("how", REPLAYS[1:], ids=str)
+def test_a_patch_applies_after_a_replay_that_forgets_the_last_step(node: Node, how: dict[str, Any]) -> None:
+    flow, _ = granted(node)
+    flow.lose_lease()
+    flow.die()
+    flow.replay(**how)
+    assert applies(flow)
+
+
+def test_a_step_that_runs_again_does_not_hide_the_unclaimed_one(node: Node) -> None:
+    flow = Flow(node)
+    node.do(flow.claim("earlier", uses_own_key=True))
+    assert completes(flow)
+    flow.lose_lease()
+    assert not completes(flow, "earlier")
+    assert not applies(flow)
+
+
+@pytest.mark.parametrize("is_leased", [True, False])
+def test_a_late_result_lets_a_patch_apply_only_in_a_run_that_has_read_it(node: Node, is_leased: bool) -> None:
+    flow, _ = granted(node)
+    late = unclaimed(flow)
+    node.do(command_pb2.CloseSession(session=flow.session))
+    flow.session = node.open_session()
+    for event in (flow.lease, lambda: node.want(Done, late))[:: 1 if is_leased else -1]:
+        event()
+    assert applies(flow) != is_leased
