@@ -449,10 +449,12 @@ func (f *flow) conclude(err error) error {
 		return err
 	}
 	var failures runFailures
-	f.locked(func() { failures = f.failures })
+	var end runEnd
+	f.locked(func() { failures, end.isJournalAhead = f.failures, f.journal.hasEntriesAhead(false) })
 	if err != nil {
+		end.isHandOver = f.e.isDraining() && f.e.isSnooze(err)
 		var reopenedSteps []string
-		for _, request := range failures.unhandled(err) {
+		for _, request := range failures.unhandled(err, end) {
 			reopenedSteps = append(reopenedSteps, request.UnhandledSteps...)
 			if _, unsent := f.amend(context.WithoutCancel(f.e.ctx), request); unsent != nil {
 				return fmt.Errorf("%w, after the handler returned: %v", unsent, err)

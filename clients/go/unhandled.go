@@ -43,8 +43,16 @@ func (r *runFailures) add(outcome callOutcome) callOutcome {
 	return outcome
 }
 
+// A runEnd has the circumstances in which a handler has returned an error.
+type runEnd struct {
+	// isHandOver means that the error is a snooze, and the worker is draining.
+	isHandOver bool
+	// isJournalAhead means that an earlier run got further.
+	isJournalAhead bool
+}
+
 // unhandled returns the requests to send before the handler's own error is reported.
-func (r *runFailures) unhandled(err error) (requests []*pb.AmendJournalRequest) {
+func (r *runFailures) unhandled(err error, end runEnd) (requests []*pb.AmendJournalRequest) {
 	sources := map[int]bool{}
 	r.findSources(err, sources)
 	steps, spawns := map[string]bool{}, []uint32{}
@@ -53,12 +61,14 @@ func (r *runFailures) unhandled(err error) (requests []*pb.AmendJournalRequest) 
 		// A call since a step's last try may be its compensation, which a replay of the step would overtake.
 		isOpen := sources[i] && outcome.concurrent && !(outcome.isLastTry && outcome.calls < r.lastNewCall)
 		groupFailed = groupFailed || isOpen
+		// No run has made a call after this failure.
+		isLast := outcome.err != nil && outcome.calls == r.calls && !(outcome.remembered && end.isJournalAhead)
 		switch {
 		case outcome.step == "":
 			if outcome.spawn != 0 && sources[i] && outcome.calls == r.calls {
 				spawns = append(spawns, outcome.spawn)
 			}
-		case isOpen,
+		case isOpen, isLast && !end.isHandOver,
 			// An errgroup cancels its other steps at the first error, and returns only that error.
 			groupFailed && outcome.concurrent && errors.Is(outcome.err, context.Canceled):
 			steps[outcome.step] = true

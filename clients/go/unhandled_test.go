@@ -37,9 +37,20 @@ func TestAnErrorNamesTheFailuresThatWereNotHandled(t *testing.T) {
 	} {
 		var steps []string
 		var spawns []uint32
-		for _, request := range failures.unhandled(c.err) {
+		for _, request := range failures.unhandled(c.err, runEnd{isHandOver: true}) {
 			steps, spawns = append(steps, request.UnhandledSteps...), append(spawns, request.UnhandledSpawns...)
 		}
 		equal(t, fmt.Sprint(steps, spawns), c.want)
+	}
+}
+
+func TestAnyErrorNamesTheStepsAfterWhichNoRunHasMadeACall(t *testing.T) {
+	failures := runFailures{calls: 2, outcomes: []callOutcome{
+		{step: "passed", err: io.EOF, calls: 1},
+		{step: "fresh", err: io.EOF, calls: 2},
+		{step: "remembered", err: io.EOF, remembered: true, calls: 2},
+	}}
+	for end, want := range map[runEnd]string{{}: "[fresh remembered]", {isJournalAhead: true}: "[fresh]"} {
+		equal(t, fmt.Sprint(failures.unhandled(io.ErrClosedPipe, end)[0].UnhandledSteps), want)
 	}
 }

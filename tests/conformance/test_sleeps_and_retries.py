@@ -240,6 +240,46 @@ async def test_a_drain_repeats_no_concurrent_step_that_has_failed(world: World, 
         assert (await flow.notes(), flow.asked.count("pay")) == (["declined", "mail", "ship"], 1)
 
 
+@rule("J5", "J10")
+async def test_a_drain_repeats_no_step_that_fails_during_it(world: World, interpreter: list[str]) -> None:
+    snoozing = {"card": ["drain declined"], "poll": ["snooze"]}
+    async with world.worker(interpreter) as worker:
+        flows = [
+            await world.start(block("try", retried("card", 1), any=True), step("undo"), card=["drain down"]),
+            await world.start(block("try", step("card")), step("undo"), card=["drain declined"]),
+            await world.start(block("try", step("card")), ask("poll"), step("undo"), **snoozing),
+        ]
+        for flow in flows:
+            await flow.has_asked("card")
+        await drain(worker)
+    async with world.worker(interpreter):
+        for flow in flows:
+            assert ((await flow.notes())[-1], flow.asked.count("card")) == ("undo", 1), flow.script
+
+
+@rule("J10", "J14")
+async def test_a_kill_after_the_last_try_adds_no_try(world: World, interpreter: list[str]) -> None:
+    card = block("try", retried("card", 2), any=True)
+    async with world.worker(interpreter):
+        alone = await world.start(card, ask("think"), step("undo"), card=["down"] * 2, **held("think"))
+        beside = await world.start(
+            block("parallel", block("try", step("card")), step("hotel")), step("undo"), **held("card", "hotel")
+        )
+        failing = await world.start(block("undo", step("card"), otherwise=[ask("think")]), **held("card", "think"))
+        await beside.has_asked("hotel")
+        for flow in (beside, failing):
+            await flow.end_try("card", "declined")
+        for flow in (alone, failing):
+            await flow.has_asked("think")
+    async with world.worker(interpreter):
+        assert ((await alone.notes())[-1], alone.asked.count("card")) == ("undo", 2)
+        assert (await beside.notes(), beside.asked.count("card")) == (["declined", "hotel", "undo"], 1)
+        # No run has made a call after this error, so a replay calls the step once more.
+        assert ("declined" in (await failing.dead_letter()).error, failing.asked.count("card")) == (True, 1)
+        await failing.replay()
+        assert (await failing.notes(), failing.asked.count("card")) == (["card"], 2)
+
+
 @rule("J14")
 async def test_the_handlers_end_ends_a_pause_in_place(world: World, interpreter: list[str]) -> None:
     async with world.worker(interpreter):

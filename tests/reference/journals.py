@@ -31,8 +31,10 @@ class Journals(Deployments):
             if kind == "STEP" and entry.outcome == "DONE":
                 family.step_keys[name] = None, family.step_keys[name][1] + 1
 
-    def end_step(self, execution: Execution, entry: Entry, outcome: str, value: bytes, *, is_retried: bool) -> None:
-        entry.outcome, entry.is_handled = outcome, is_retried
+    def end_step(
+        self, execution: Execution, entry: Entry, outcome: str, value: bytes, *, is_retried: bool, is_own: bool
+    ) -> None:
+        entry.outcome, entry.is_handled = outcome, is_retried or (outcome == "FAILED" and is_own)
         if is_retried or outcome == "DONE":
             self._note_try(execution, has_failed=is_retried)
         if outcome == "DONE":

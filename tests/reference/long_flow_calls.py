@@ -67,7 +67,7 @@ def skip_a_claim(world: World, step: Step, flow: Execution) -> None:
         world.reached |= {"unclaimed step"} if seed else set()
         completion = dedup_pb2.CompleteRequest(**fields, step=call, result=b"1")
         seed = world.call("dedup", "Complete", completion).step_key_seed
-        world.model.end_step(flow, entry, "DONE", completion.result, is_retried=False)
+        world.model.end_step(flow, entry, "DONE", completion.result, is_retried=False, is_own=True)
         is_plain = not flow.is_replay and "breakers" not in world.features
         if is_first and is_plain and not seed:
             raise RuleBroken(JOURNAL_RULE, f"the completion of {name} does not stand for the next claim")

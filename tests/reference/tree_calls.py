@@ -170,7 +170,7 @@ def make_step(world: World, step: Step, execution: Execution) -> None:
     if is_retried := outcome == "FAILED" and rng.random() < 0.4:
         completion.step.is_retried = True
         step.text += ", to be retried"
-    world.model.end_step(execution, entry, outcome, completion.result, is_retried=is_retried)
+    world.model.end_step(execution, entry, outcome, completion.result, is_retried=is_retried, is_own=is_own)
     duplicates = rng.sample([("Claim", claim), ("Complete", completion)], rng.randint(0, 2))
     for method, request in [("Complete", completion), *duplicates]:
         expect(attempt(world.call, "dedup", method, request), True, JOURNAL_RULE)

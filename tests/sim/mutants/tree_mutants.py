@@ -1,10 +1,11 @@
 """Mutants of the rules for children. The simulator and the reference model both run them."""
 
-from contextlib import AbstractContextManager
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 from unittest import mock
 
-from raftsched.state.rules.children import cleanups, waiting
+from raftsched.state.rules.children import cleanups, steps, waiting
 from raftsched.store.executions import families, journals, trees, winding_down
 
 
@@ -24,9 +25,14 @@ def forgets_the_key_of_a_spawn() -> AbstractContextManager[Any]:
     return mock.patch.object(families, "spawn_of_key", return_value=None)
 
 
-def leaves_a_failure_unhandled() -> AbstractContextManager[Any]:
+@contextmanager
+def leaves_a_failure_unhandled() -> Iterator[None]:
     """A step can run again although the handler has gone on to its fallback."""
-    return mock.patch.object(journals, "unhandled", return_value=[])
+    with (
+        mock.patch.object(journals, "unhandled", return_value=[]),
+        mock.patch.object(steps, "_is_handled_at_once", return_value=False),
+    ):
+        yield
 
 
 def leases_below_a_cancel() -> AbstractContextManager[Any]:

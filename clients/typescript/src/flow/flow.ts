@@ -196,7 +196,9 @@ export class Flow {
     run.end(lateCall());
     let failure = thrown;
     try {
-      const { steps: unhandledSteps, spawns: unhandledSpawns, final } = run.unhandled.behind(thrown);
+      const isHandOver = thrown instanceof Snooze && run.settings.execution.draining.aborted;
+      const end = { isHandOver, isJournalAhead: run.journal.hasEntriesAhead(false) };
+      const { steps: unhandledSteps, spawns: unhandledSpawns, final } = run.unhandled.behind(thrown, end);
       failure = final ? asFinal(thrown, final) : run.afterLooseSend(thrown);
       if (unhandledSteps.length || unhandledSpawns.length) {
         await run.call(ChildService.method.amendJournal, { ...run.lease, unhandledSteps, unhandledSpawns });

@@ -25,6 +25,14 @@ export interface Finality {
   isHandled: boolean;
 }
 
+/** The circumstances in which a handler has thrown. */
+interface RunEnd {
+  /** Whether it has thrown a snooze while the worker is draining. */
+  isHandOver: boolean;
+  /** Whether an earlier run got further. */
+  isJournalAhead: boolean;
+}
+
 export class Unhandled {
   /** Counts the run's calls. Each failure has the count of its moment as `calls`. */
   #calls = 0;
@@ -70,7 +78,7 @@ export class Unhandled {
   }
 
   /** Returns the steps and spawns to name when the handler has thrown this, and why the job must not be retried. */
-  behind(thrown: unknown): { steps: string[]; spawns: number[]; final?: Finality } {
+  behind(thrown: unknown, { isHandOver, isJournalAhead }: RunEnd): { steps: string[]; spawns: number[]; final?: Finality } {
     const causes = addWithCauses(new Set(), thrown);
     const sources = this.#steps.filter(({ error }) => causes.has(error));
     const isLatest = ({ calls }: { calls: number }) => calls === this.#calls;
@@ -78,14 +86,14 @@ export class Unhandled {
     const open = this.#steps.filter((step) =>
       step.concurrent && causes.has(step.error)
         ? isLatest(step) || !step.isLastTry
-        : isLatest(step) && !step.isRemembered,
+        : isLatest(step) && !isHandOver && !(step.isRemembered && isJournalAhead),
     );
     const spawns = this.#children.filter((child) => causes.has(child.error) && isLatest(child));
     const exhausted = open.find(({ isLastTry }) => isLastTry);
     // A retry can end differently if it calls a failed step again, such as a compensation or a fallback.
     const step = exhausted ?? (open.length ? undefined : sources[0]);
     return {
-      steps: [...new Set(open.filter(({ concurrent }) => concurrent).map(({ name }) => name))].slice(-MAX_NAMED),
+      steps: [...new Set(open.map(({ name }) => name))].slice(-MAX_NAMED),
       spawns: [...new Set(spawns.map(({ spawn }) => spawn))].slice(-MAX_NAMED),
       final: step && { step, isHandled: !exhausted },
     };

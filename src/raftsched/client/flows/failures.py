@@ -79,6 +79,11 @@ class Failures:
             sources = [*sources, *(one for one in cancelled if any(one.calls == source.calls for source in sources))]
         return {one.step for one in sources if one.step}, {one.spawn for one in sources if one.spawn}
 
+    def last_steps(self, *, is_journal_ahead: bool) -> set[str]:
+        """Returns the failed steps after which no run has made a call. An earlier run may have got further."""
+        last = (one for one in self._latest.values() if one.step and one.calls == self.calls)
+        return {one.step for one in last if not (one.is_remembered and is_journal_ahead)}
+
     def final_failure(self, reopened_steps: set[str]) -> str | None:
         """Describes a call that will fail again in every later run, if there is one."""
         for call, failure in reversed(self._latest.items()):

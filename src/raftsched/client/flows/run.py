@@ -346,7 +346,7 @@ class Run:
             self._has_concluded = True
             await self.close(calls, error)
             if error is not None:
-                reopened_steps = await self._name_unhandled(calls, error)
+                reopened_steps = await self._name_unhandled(calls, error, is_draining=is_draining)
                 if not isinstance(error, Snooze):
                     self._check_final(error, reopened_steps)
                 elif not (is_draining or self.failures.has_step_snoozed):
@@ -358,12 +358,14 @@ class Run:
                     return self.ending
         return error if self.ending is None else self.ending
 
-    async def _name_unhandled(self, calls: Calls, error: BaseException) -> set[str]:
-        """Tells the cluster which failed steps and children the handler's error comes from, for a retry to repeat.
+    async def _name_unhandled(self, calls: Calls, error: BaseException, *, is_draining: bool) -> set[str]:
+        """Tells the cluster which failed steps and children the handler has not handled, for a later run to repeat.
 
         Returns those steps. This is rule J10 of docs/journal-protocol.md.
         """
         steps, spawns = self.failures.unhandled(error)
+        if not (is_draining and isinstance(error, Snooze)):
+            steps |= self.failures.last_steps(is_journal_ahead=self.journal.has_entries_ahead(is_concurrent=False))
         if steps or spawns:
             await self._amend(
                 calls, unhandled_steps=sorted(steps)[:_MAX_UNHANDLED], unhandled_spawns=sorted(spawns)[:_MAX_UNHANDLED]

@@ -13,6 +13,8 @@ Invariants:
 * A failure is handled before the call after it can take effect. So if a fallback may have run, the step or the child
   that it replaces does not run again, unless the worker reopens the failure (AmendJournal), or a user replays the
   child of a parent that allows it (store/executions/trees.py).
+* The failure of a step with its own key is handled at once, since only the worker can tell that its handler has ended
+  with it. A run that is drained or killed after a step's last try therefore adds no try.
 * Entries are only appended, and a DONE step never changes. Only a user's replay from an entry forgets any.
 * Applying a command twice is like applying it once, also after later commands of its run.
 * No patch is appended where an earlier run may have begun a step without a claim (steps.py).

@@ -132,6 +132,8 @@ def complete(context: ApplyContext, command: CompleteKey) -> Done | NextStepClai
         return _DONE
 
     _give_outcome(context, run, entry, command)
+    if entry.outcome == JOURNAL_OUTCOME_FAILED and _is_handled_at_once(context, run, stored):
+        entry.handled = True
     has_grown, claims_next = run.count_value(entry), call.claims_next and _may_claim_next(context, run, entry)
     if claims_next:
         run.journal.unclaimed_token, run.journal.unclaimed_ms = command.token, context.now_ms
@@ -148,6 +150,15 @@ def complete(context: ApplyContext, command: CompleteKey) -> Done | NextStepClai
         if has_grown or claims_next:
             journals.put(context.writer, run.journal)
     return NextStepClaimed(step_keys.FIRST_KEY.seed(run.journal)) if claims_next else _DONE
+
+
+def _is_handled_at_once(context: ApplyContext, run: Run, failed: StoredJournalEntry) -> bool:
+    """A run that is cut off before its next call must not give the step another try.
+
+    A worker that gives steps their own keys reopens the failure if its handler ends without another call (rule J10).
+    """
+    is_known = failed.has_own_key and context.level >= levels.FAILED_TRIES
+    return is_known and parents.is_leased(run.execution_row, run.token)
 
 
 def _unclaimed_entry(context: ApplyContext, run: Run, name: str) -> StoredJournalEntry:

@@ -119,6 +119,7 @@ def snooze(context: ApplyContext, execution: int, execution_row: bytes, report: 
     elif _leaves_steps(context, execution, report):
         run = Run(context, execution, rows.number_at(execution_row, rows.EXECUTION_TOKEN), execution_row)
         # The handler has not ended with the errors of these steps, so the next run must get them without another call.
+        # Only steps without keys of their own are still unhandled here.
         if any(one.entry.concurrent for one in journals.unhandled(context.writer, run.journal.id, run.token)):
             go_past_failures(context, run.journal, run.token)
         step = run.find(journals.identity_of(JOURNAL_ENTRY_TYPE_STEP, report.error))

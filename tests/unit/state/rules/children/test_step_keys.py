@@ -32,6 +32,15 @@ def test_each_step_of_each_run_has_a_short_key_of_its_own(node: Node) -> None:
     assert all(re.fullmatch(r"[0-9]+@[0-9]+-[0-9a-f]{16}", key) for key in found)
 
 
+def test_the_failure_of_a_step_with_its_own_key_is_final_until_the_worker_reopens_it(node: Node) -> None:
+    flow = Flow(node)
+    run(flow, "charge", error=DECLINED)
+    flow.lose_lease()
+    assert flow.outcomes() == "handled"
+    flow.amend(unhandled_steps=["charge"])
+    assert flow.outcomes() == "FAILED"
+
+
 def test_a_key_stays_through_tries_runs_and_a_plain_replay(node: Node) -> None:
     flow = Flow(node)
     found = {begin(flow, "charge"), run(flow, "charge", error=DECLINED), begin(flow, "charge", 1)}

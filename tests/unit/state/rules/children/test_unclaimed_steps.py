@@ -54,7 +54,7 @@ def test_copies_of_completions_and_late_claims_change_nothing(node: Node) -> Non
     for name in ("first", "second", "third"):
         assert not asks(flow, name, is_unclaimed=True)
         node.do(flow.claim(name, uses_own_key=True))
-    assert (flow.entries(), flow.outcomes()) == (before, "DONE DONE FAILED")
+    assert (flow.entries(), flow.outcomes()) == (before, "DONE DONE handled")
     assert remains.check(node.machine, deletes=False) == {}
 
 
@@ -138,7 +138,8 @@ def test_nothing_is_granted_after_a_cancel(node: Node, cancel: str) -> None:
 def test_nothing_is_granted_after_a_failure_or_beside_an_unhandled_one(node: Node) -> None:
     flow = Flow(node)
     node.do(flow.claim("beside", uses_own_key=True, concurrent=True))
-    assert not completes(flow, error=DECLINED)
+    node.do(flow.claim("without its own key"))
+    assert not asks(flow, "without its own key", error=DECLINED)
     assert not asks(flow, "beside")
 
 
