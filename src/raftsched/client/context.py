@@ -510,7 +510,7 @@ class Context:
                 ),
                 self._block,
                 self._index,
-                namespace=self.namespace,
+                context=weakref.ref(self),
                 idempotency_key=self.run_idempotency_key,
                 stopped=partial(_stop_of, weakref.ref(self)),
                 awaits_cleanup=partial(_awaits_cleanup, weakref.ref(self)),

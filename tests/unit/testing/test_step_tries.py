@@ -497,3 +497,25 @@ def test_no_gather_returns_a_suspension_as_a_result(cluster: LocalCluster, is_ne
 
     assert (finish(cluster, flow, retry=THRICE).state, card.calls_s) == ("SUCCEEDED", [0, 60])
     assert seen == [["ok"], [["ok"]] if is_nested else ["ok"]]
+
+
+def test_a_step_in_a_thread_pool_has_its_context(cluster: LocalCluster) -> None:
+    keys = set()
+
+    def flow(ctx: Context) -> None:
+        def pay() -> None:
+            assert current_context() is ctx
+            keys.add(current_context().idempotency_key)
+
+        keys.add(ctx.idempotency_key)
+        with ThreadPoolExecutor(2) as pool:
+            list(pool.map(lambda name: ctx.step(name, pay), "ab"))
+
+    assert (finish(cluster, flow, retry=THRICE).state, len(keys)) == ("SUCCEEDED", 3)
+
+
+def test_a_step_that_returns_a_generator_is_told_to_return_a_list(cluster: LocalCluster) -> None:
+    def flow(ctx: Context) -> None:
+        ctx.step("count", lambda: (number for number in range(3)))
+
+    assert "'count' returned a generator, which never runs: return a list" in finish(cluster, flow).error

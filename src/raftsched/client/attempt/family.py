@@ -51,7 +51,7 @@ class Family:
         block: LeaseBlock,
         index: int,
         *,
-        namespace: str,
+        context: Callable[[], object],
         idempotency_key: str,
         stopped: Callable[[], Exception | None],
         awaits_cleanup: Callable[[], bool],
@@ -61,13 +61,13 @@ class Family:
             run,
             block,
             index,
-            namespace=namespace,
+            context=context,
             idempotency_key=idempotency_key,
             stopped=stopped,
             awaits_cleanup=awaits_cleanup,
         )
         self._sleeps = sleeps.Sleeps(run, has_detailed_journals=block.batch.has_detailed_journals)
-        self._namespace = namespace
+        self._namespace = self.steps.namespace
         self._uploads = itertools.count(1)
         # The spawns by number, and the highest number. They change under `run.lock`.
         self._spawns: dict[int, Children[Any]] = {}

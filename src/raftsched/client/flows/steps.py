@@ -64,7 +64,7 @@ class Steps:
         block: LeaseBlock,
         index: int,
         *,
-        namespace: str,
+        context: Callable[[], object],
         idempotency_key: str,
         stopped: Callable[[], Exception | None],
         awaits_cleanup: Callable[[], bool],
@@ -73,7 +73,9 @@ class Steps:
         self.block = block
         self._settings = block.settings_of(index)
         self.starts_once = self._settings.at_most_once_grace_ms > 0
-        self.namespace = namespace
+        self.namespace = self._settings.namespace
+        # A weak reference to the handler's context, which owns this object.
+        self.context = context
         self.idempotency_key = idempotency_key
         self.stopped = stopped
         self._awaits_cleanup = awaits_cleanup
@@ -312,6 +314,8 @@ class _Step:
         while True:
             outside, outer_key = in_step.set(True), step_key.set(claim.step_key)
             self._operation.key = None if current.running.get() is None else claim.step_key
+            # A thread of the handler's own pool lacks the context variables.
+            outer_context = current.running.set(self._steps.context())
             try:
                 if snooze is not None:
                     await self._pause_in_place(snooze)
@@ -339,6 +343,7 @@ class _Step:
                 return await self._store(value, codec, writes)
             finally:
                 self._operation.key = None
+                current.running.reset(outer_context)
                 step_key.reset(outer_key)
                 in_step.reset(outside)
 

@@ -168,7 +168,9 @@ def _as_returned(result: bytes) -> Any:
 
 def reject_unevaluated(result: object, what: str) -> None:
     """Raises a permanent PlainFailure if the result is an awaitable or a generator."""
-    if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+    if not inspect.isawaitable(result) and (inspect.isgenerator(result) or inspect.isasyncgen(result)):
+        raise PlainFailure(f"{what} a generator, which never runs: return a list of its items", permanent=True)
+    if inspect.isawaitable(result):
         if inspect.iscoroutine(result):
             result.close()
         raise PlainFailure(
