@@ -24,6 +24,13 @@ const (
 	// are a port.
 	urlPassword = `(?:(?:[0-9]+[^\s"@/0-9?;]|[^\s"@/0-9])[^\s"@/]*/[^\s"@:]*(?:@[^\s"/]*)?` +
 		`|(?:[0-9]+[^\s"/0-9?;]|[^\s"/0-9])[^\s"/]*|[0-9]+)`
+
+	// These are the fields of PostgreSQL's connection string that tell a password beside them from source code.
+	libpqNames = "host|port|user|dbname|sslmode"
+	// The value of such a password, or of PGPASSWORD, may be in quotes.
+	quotedPassword         = `'(?:\\.|[^'\\\n])+'|\\?"[^\s",][^"\n]*"`
+	wordPassword           = `(?:` + quotedPassword + `|[^\s"']+)`
+	unfinishedWordPassword = `(?:'(?:\\.|[^'\\\n])*['\\]?|\\?"[^"\n]*|[^\s"']*)`
 )
 
 var (
@@ -39,9 +46,9 @@ var (
 		// JSON may have the third spelling.
 		queryPassword("?password="), queryPassword("&password="), queryPassword(`\u0026password=`),
 		queryPassword("?Password="), queryPassword("&Password="), queryPassword(`\u0026Password=`),
-	}, fieldPasswords())
+	}, fieldPasswords(), libpqPasswords())
 	// publicStart matches the part of an unfinished URL or connection string that is no secret.
-	publicStart = regexp.MustCompile(`^(?:://[^:]*:?|[?&; ]*[Pp][A-Za-z]*=?)`)
+	publicStart = regexp.MustCompile(`^(?:://[^:]*:?|(?:` + libpqNames + `)=[^\s,]* *[a-z]*=?|[?&; ]*[Pp][A-Za-z]*=?)`)
 	// A token that is short, a word or a number may occur in a text by chance. It is masked only after "Bearer ".
 	ordinaryText = regexp.MustCompile(`^(?:.{0,7}|[A-Za-z][a-z]{0,14}|[A-Z]{0,15}|[0-9]{0,15})$`)
 )
@@ -74,6 +81,21 @@ func fieldPasswords() (forms []secretForm) {
 	// A first field needs the ";" after it, which tells it from source code.
 	whole, unfinished := regexp.MustCompile(`(Password=)[^\s"';]+(;)`), regexp.MustCompile(`Password=[^\s"';]*$`)
 	return append(forms, secretForm{"Password=", whole, unfinished})
+}
+
+// libpqPasswords returns the forms for PostgreSQL's connection string, which separates its fields by spaces, and for the
+// variable PGPASSWORD.
+func libpqPasswords() (forms []secretForm) {
+	add := func(start, whole, unfinished string) {
+		forms = append(forms, secretForm{start, regexp.MustCompile(whole), regexp.MustCompile(start + unfinished + "$")})
+	}
+	for _, name := range strings.Split(libpqNames, "|") {
+		add(name+"=", "("+name+`=[^\s,]+ +password=)`+wordPassword, `[^\s,]*(?: +(?:[a-z]{0,8}|password=`+unfinishedWordPassword+"))?")
+	}
+	first := `(?:` + quotedPassword + `|[^\s"']*[^\s"',])`
+	add("password=", "(password=)"+first+"( +(?:"+libpqNames+")=)", "(?:"+unfinishedWordPassword+"|"+first+" +[a-z]{0,7})")
+	add("PGPASSWORD=", "(PGPASSWORD=)"+wordPassword, unfinishedWordPassword)
+	return forms
 }
 
 // A spelling is one way to write a token, with the text that replaces it.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"encoding/base64"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -181,6 +182,12 @@ func (t *errorTree) add(err error) int {
 	part, fields := partOf(err)
 	part.Text, part.Wraps, part.Errors = t.tokens.mask(part.Text), nil, map[string]int{}
 	for name, value := range part.Values {
+		// JSON has a []byte, such as the Stderr of an exec.ExitError, in Base64.
+		if raw := []byte(nil); json.Unmarshal(value, &raw) == nil {
+			if hidden := t.tokens.mask(string(raw)); hidden != string(raw) {
+				value = fmt.Appendf(nil, "%q", base64.StdEncoding.EncodeToString([]byte(hidden)))
+			}
+		}
 		if part.Values[name] = []byte(t.tokens.mask(string(value))); !json.Valid(part.Values[name]) {
 			delete(part.Values, name)
 		}

@@ -110,3 +110,14 @@ func TestStoredErrorsAreReadFromAnySDK(t *testing.T) {
 		equal(t, errors.Is(err, errDeclined), details == own)
 	}
 }
+
+type toolError struct{ Stderr []byte }
+
+func (*toolError) Error() string { return "exit status 1" }
+
+func TestBytesInARememberedErrorAreMasked(t *testing.T) {
+	record := recordError(&toolError{[]byte("no postgres://u:hunter2@db/x")}, errorDetails{}, &tokenSource{})
+	var failed *toolError
+	equal(t, errors.As(rebuildError("step", record), &failed), true)
+	equal(t, string(failed.Stderr), "no postgres://u:***@db/x")
+}

@@ -10,8 +10,13 @@ const URL_USER = /:\/\/[^\s"/:[?]*/.source;
 const NO_PORT = "(?![0-9]+[?;])";
 /** A password may have an unescaped "@" or "/", which is often why an error quotes it. Digits before "/" are a port. */
 const URL_PASSWORD = /(?:[0-9]*[^\s"@/0-9][^\s"@/]*\/[^\s"@:]*(?:@[^\s"/]*)?|[^\s"/]+)/.source;
+/** The fields of PostgreSQL's connection string that tell a password beside them from source code. */
+const LIBPQ_NAMES = "host|port|user|dbname|sslmode";
+/** The value of such a password, or of PGPASSWORD, may be in quotes. */
+const WORD_PASSWORD = /(?:'(?:\\.|[^'\\\n]){1,256}'|\\?"[^\s",][^"\n]{0,256}"|[^\s"']{1,256})/.source;
+const UNFINISHED_WORD_PASSWORD = /(?:'(?:\\.|[^'\\\n]){0,256}['\\]?|\\?"[^"\n]{0,256}|[^\s"']{0,256})/.source;
 /** The part of an unfinished URL or connection string that is no secret. */
-const PUBLIC_START = /^(?::\/\/[^:]*:?|[?&; ]*[Pp][A-Za-z]*=?)/;
+const PUBLIC_START = new RegExp(`^(?:://[^:]*:?|(?:${LIBPQ_NAMES})=[^\\s,]* *[a-z]*=?|[?&; ]*[Pp][A-Za-z]*=?)`);
 /**
  * The secrets that are recognized by their form. `unfinished` matches one that the end of the text may have cut.
  * `replacement` is for a form of which a part stays.
@@ -52,6 +57,25 @@ const FORMS: { start: string; whole: RegExp; unfinished: RegExp; replacement?: s
     whole: /Password=[^\s"';]{1,256};/g,
     unfinished: /Password=[^\s"';]{0,256}$/,
     replacement: `Password=${MASK};`,
+  },
+  // PostgreSQL's connection string separates its fields by spaces.
+  ...LIBPQ_NAMES.split("|").map((name) => ({
+    start: `${name}=`,
+    whole: new RegExp(`(${name}=[^\\s,]{1,200} +password=)${WORD_PASSWORD}`, "g"),
+    unfinished: new RegExp(`${name}=[^\\s,]{0,200}(?: +(?:[a-z]{0,8}|password=${UNFINISHED_WORD_PASSWORD}))?$`),
+    replacement: `$1${MASK}`,
+  })),
+  {
+    start: "password=",
+    whole: new RegExp(`password=${WORD_PASSWORD}(?<!,)( +(?:${LIBPQ_NAMES})=)`, "g"),
+    unfinished: new RegExp(`password=(?:${UNFINISHED_WORD_PASSWORD}|${WORD_PASSWORD}(?<!,) +[a-z]{0,7})$`),
+    replacement: `password=${MASK}$1`,
+  },
+  {
+    start: "PGPASSWORD=",
+    whole: new RegExp(`PGPASSWORD=${WORD_PASSWORD}`, "g"),
+    unfinished: new RegExp(`PGPASSWORD=${UNFINISHED_WORD_PASSWORD}$`),
+    replacement: `PGPASSWORD=${MASK}`,
   },
 ];
 /** Output is held back for at most this long a secret. A private key of 16,384 bits fits. */

@@ -56,6 +56,12 @@ _FIELD_PASSWORD = r"""((?:\{[^\s"}]{0,256}\}|[^\s"';])[^\s"';]*)"""
 _UNFINISHED_FIELD_PASSWORD = r"""(\{[^\s"}]*+|(?:\{[^\s"}]*+\})?[^\s"';]*+)\Z"""
 # A first field needs the ";" after it, which tells it from source code such as "connect(Password=word)".
 _FIRST_PASSWORD = r"""Password=([^\s"';]{1,256})"""
+# PostgreSQL's connection string separates its fields by spaces. Only another of its fields beside the password tells
+# it from source code. The value may be in quotes, as may that of the variable PGPASSWORD.
+_LIBPQ_FIELD = "(?:host|port|user|dbname|sslmode)="
+_AFTER_LIBPQ_FIELD = rf"{_LIBPQ_FIELD}[^\s,]{{1,200}} +password="
+_WORD_PASSWORD = r"""'(?:\\.|[^'\\\n]){1,256}'|\\?"[^\s",][^"\n]{0,256}"|[^\s"']{1,256}"""
+_UNFINISHED_WORD_PASSWORD = r"""'(?:\\.|[^'\\\n]){0,256}['\\]?|\\?"[^"\n]{0,256}|[^\s"']{0,256}"""
 # The secrets that are recognized by their form. Each pattern comes with a literal part, which is much faster to search
 # for. Its first group is the secret.
 _FORMS = (
@@ -65,6 +71,9 @@ _FORMS = (
     ("assword=", re.compile(_QUERY_PASSWORD)),
     *((name, re.compile(f"; ?{name}{_FIELD_PASSWORD}")) for name in _FIELD_NAMES),
     ("Password=", re.compile(f"{_FIRST_PASSWORD};")),
+    (" password=", re.compile(f"{_AFTER_LIBPQ_FIELD}({_WORD_PASSWORD})")),
+    ("password=", re.compile(f"password=({_WORD_PASSWORD})(?<!,) +{_LIBPQ_FIELD}")),
+    ("PGPASSWORD=", re.compile(f"PGPASSWORD=({_WORD_PASSWORD})")),
     (
         "PRIVATE KEY-----",
         re.compile(
@@ -82,6 +91,11 @@ _UNFINISHED_FORMS = (
     ("assword=", re.compile(rf"{_QUERY_PASSWORD}\Z")),
     *((name, re.compile(f"; ?{name}{_UNFINISHED_FIELD_PASSWORD}")) for name in _FIELD_NAMES),
     ("Password=", re.compile(rf"{_FIRST_PASSWORD}\Z")),
+    (
+        "password=",
+        re.compile(rf"(?<![?&;])password=({_UNFINISHED_WORD_PASSWORD}|(?:{_WORD_PASSWORD})(?<!,) +[a-z]{{0,7}})\Z"),
+    ),
+    ("PGPASSWORD=", re.compile(rf"PGPASSWORD=({_UNFINISHED_WORD_PASSWORD})\Z")),
     (
         "PRIVATE KEY-----",
         re.compile(r"(-----BEGIN [A-Z ]*PRIVATE KEY-----[\w\s+/=\\]*(?:-{1,5}(?:E[A-Z ]*-{0,4})?)?)\Z"),

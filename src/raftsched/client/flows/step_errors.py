@@ -104,6 +104,9 @@ class _Writer(Shapes):
         return [self._record(one) for one in self._errors]
 
     def split(self, value: Any) -> tuple[Any, Shape]:
+        if isinstance(value, bytes | bytearray):
+            # Their JSON is Base64, in which no secret would be recognized.
+            value = type(value)(masking.mask(value.decode(errors="surrogateescape")).encode(errors="surrogateescape"))
         if not isinstance(value, BaseException):
             plain, shape = super().split(value)
             return _masked(plain), shape
@@ -257,7 +260,7 @@ def _attributes(error: BaseException) -> Iterator[tuple[str, object]]:
 
 def _masked(plain: object) -> object:
     if isinstance(plain, dict):
-        return {key: _masked(value) for key, value in plain.items()}
+        return {masking.mask(key): _masked(value) for key, value in plain.items()}
     if isinstance(plain, list):
         return [_masked(item) for item in plain]
     return masking.mask(plain) if isinstance(plain, str) else plain

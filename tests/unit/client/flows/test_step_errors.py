@@ -176,3 +176,10 @@ def test_a_stored_error_cannot_make_an_object_of_any_class() -> None:
     error = ValueError()
     error.response = Cleaner()
     assert not hasattr(rebuilt_error(stored_error(error)), "response")
+
+
+def test_a_password_is_masked_in_bytes_and_in_keys() -> None:
+    url, masked = b"postgres://u:hunter2@db/x", b"postgres://u:***@db/x"
+    copy = copy_of(subprocess.CalledProcessError(1, [b"psql", url], b"\xff", b"\xff no " + url))
+    assert (copy.cmd, copy.output, copy.stderr) == ([b"psql", masked], b"\xff", b"\xff no " + masked)
+    assert copy_of(ValueError({url.decode(): 1})).args == ({masked.decode(): 1},)
