@@ -374,7 +374,7 @@ func (f *flow) compare(check func(since time.Time) *mismatch) error {
 	err := fmt.Errorf("%w: %s; read changing values in a step, guard new code with Patched, or return with EndEarly",
 		ErrJournalMismatch, left.text)
 	if left.patchedAt.After(since) {
-		return f.end(snooze(err, rolloutSnooze))
+		return f.end(WithClass(snooze(err, rolloutSnooze), "raftsched.UnknownPatch"))
 	}
 	return f.end(Permanent(err))
 }

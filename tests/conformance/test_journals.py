@@ -312,6 +312,7 @@ async def test_old_code_adds_nothing_after_a_patch(
         await flow.replay()
         await eventually(has_run, "the old code has run", every_s=0.1)
         assert ((await flow.execution()).state, "old" in flow.asked) == ("SNOOZED", False)
+        assert (await flow.execution()).attempts[0].error_class == "raftsched.UnknownPatch"
 
 
 @rule("J6", "J8")

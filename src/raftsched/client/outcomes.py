@@ -42,6 +42,10 @@ class Paused(Snooze):
     """Internal to the SDK: ends a run whose steps are all between two tries. Its text is the next step's name."""
 
 
+class UnknownPatch(Snooze):
+    """Internal to the SDK: leaves a flow to a worker whose code has a patch that the flow has passed."""
+
+
 class Suspended(BaseException):
     """`Context.wait` raises this to leave the handler until the wait is over.
 

@@ -24,6 +24,8 @@ WAITING_CLASS = "raftsched.Waiting"
 # The class of the snooze with which a flow frees its slot while all its steps are between two tries. The report's error
 # is the name of the step whose pause ends first.
 PAUSED_CLASS = "raftsched.Paused"
+# The class of the snooze by which a worker leaves a flow to newer code, which has a patch that the flow has passed.
+UNKNOWN_PATCH_CLASS = "raftsched.UnknownPatch"
 # The class of the snooze by which a Celery worker returns a task that it has not run.
 RETURNED_CLASS = "raftsched.Returned"
 # The class of the snooze that replaces a failure while a circuit breaker is open.

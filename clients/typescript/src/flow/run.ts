@@ -21,6 +21,15 @@ const OLD_CODE_SNOOZE_MS = 5_000;
 /** A timer of Node.js fires at once if it is longer. */
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
 
+/** Leaves a flow to a worker whose code has a patch that the flow has passed (rule J7). */
+class UnknownPatch extends Snooze {
+  override name = "raftsched.UnknownPatch";
+
+  constructor(message: string) {
+    super(OLD_CODE_SNOOZE_MS, message);
+  }
+}
+
 export interface Cluster extends Pick<Client, "call"> {
   claim(
     request: MessageInitShape<typeof ClaimRequestSchema>,
@@ -148,7 +157,7 @@ export class Run {
     const skipped = this.journal.skippedBefore(entry);
     if (skipped) throw this.endAsMismatch(skipped, `come to ${describe(call)}`, "change a flow's code with patched()");
     const patch = !entry && this.journal.unknownPatch(Date.now());
-    if (patch) this.end(new Snooze(OLD_CODE_SNOOZE_MS, `this worker's code lacks ${describe(patch)}`));
+    if (patch) this.end(new UnknownPatch(`this worker's code lacks ${describe(patch)}`));
     if (this.ended) throw this.ended;
     if (call.type === JournalEntryType.WAIT && this.looseSend !== undefined) throw this.endForLooseSend();
     if (isNewStage) this.settings.onAttemptsReset?.();
@@ -164,7 +173,7 @@ export class Run {
     const skipped = `${describe(entry)}, which is entry ${entry.position} of its journal`;
     const text = `the handler has ${action} without reaching ${skipped}; decide branches in steps, and ${advice}`;
     const isOldCode = this.journal.hasMissedRecentPatch(entry, Date.now());
-    return this.end(isOldCode ? new Snooze(OLD_CODE_SNOOZE_MS, text) : new JournalMismatch(text));
+    return this.end(isOldCode ? new UnknownPatch(text) : new JournalMismatch(text));
   }
 
   /** Returns what to report for an error: a permanent failure if a retry would repeat a loose send (rule J17). */

@@ -37,7 +37,7 @@ from raftsched.client.flows.ordering import Order
 from raftsched.client.flows.siblings import Siblings
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.failure_reports import FinalFailure, PlainFailure, report_of
-from raftsched.client.outcomes import PermanentError, Snooze, Suspended
+from raftsched.client.outcomes import PermanentError, Snooze, Suspended, UnknownPatch
 from raftsched.client.tasks.unknown_fields import UnknownField, UnknownPart
 from raftsched.client.transport.busy_loop import again_if_blocked
 from raftsched.v1 import child_pb2, dedup_pb2
@@ -418,7 +418,8 @@ class Run:
         self.end(JournalMismatch(text, metadata={"position": str(entry.position)}))
 
     def _leave_to_newer_code(self, patch: JournalEntry) -> NoReturn:
-        self.snooze(_NEWER_CODE_SNOOZE_S, f"this worker's code lacks the patch {patch.name!r}")
+        reason = f"this worker's code lacks the patch {patch.name!r}"
+        self.end(UnknownPatch(_NEWER_CODE_SNOOZE_S, reason), Suspended(reason))
 
     async def _amend(self, calls: Calls, **fields: Any) -> None:
         """A failure is only logged, because it must not replace the handler's own outcome."""

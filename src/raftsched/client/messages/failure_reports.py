@@ -13,7 +13,7 @@ from types import CodeType, TracebackType
 from typing import NamedTuple
 
 from raftsched.client.errors import RaftschedError
-from raftsched.client.outcomes import Paused, PermanentError, RetryAfter, Snooze, Suspended, checked_delay
+from raftsched.client.outcomes import Paused, PermanentError, RetryAfter, Snooze, Suspended, UnknownPatch, checked_delay
 from raftsched.common import masking
 
 MAX_ERROR_BYTES = 4096
@@ -24,6 +24,10 @@ RUN_TIMEOUT_CLASS = "raftsched.RunTimeout"
 LAST_ATTEMPT_CLASS = "raftsched.LastAttempt"
 WAITING_CLASS = "raftsched.Waiting"
 PAUSED_CLASS = "raftsched.Paused"
+_SNOOZE_CLASSES: dict[type, tuple[str, ...]] = {
+    Paused: (PAUSED_CLASS, WAITING_CLASS),
+    UnknownPatch: ("raftsched.UnknownPatch",),
+}
 _MAX_FRAMES = 10
 # When a traceback is shortened, this many innermost frames are preferred, and this many innermost frames of the
 # application's own code; see `_by_relevance`.
@@ -139,7 +143,7 @@ def _report_of(error: BaseException) -> Report:
         # A handler process does not know the secrets that the worker has registered.
         return error.report._replace(error=truncate(error.report.error))
     if isinstance(error, Snooze):
-        classes = (PAUSED_CLASS, WAITING_CLASS) if isinstance(error, Paused) else ()
+        classes = _SNOOZE_CLASSES.get(type(error), ())
         return Report(truncate(str(error)), classes=classes, retry_after_ms=_ms(error.delay), snooze=True)
     if isinstance(error, Suspended):
         return Report(truncate(str(error)), classes=(WAITING_CLASS,), retry_after_ms=1, snooze=True)
