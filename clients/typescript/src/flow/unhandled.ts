@@ -78,7 +78,10 @@ export class Unhandled {
   }
 
   /** Returns the steps and spawns to name when the handler has thrown this, and why the job must not be retried. */
-  behind(thrown: unknown, { isHandOver, isJournalAhead }: RunEnd): { steps: string[]; spawns: number[]; final?: Finality } {
+  behind(
+    thrown: unknown,
+    { isHandOver, isJournalAhead }: RunEnd,
+  ): { steps: string[]; spawns: number[]; final?: Finality } {
     const causes = addWithCauses(new Set(), thrown);
     const sources = this.#steps.filter(({ error }) => causes.has(error));
     const isLatest = ({ calls }: { calls: number }) => calls === this.#calls;
