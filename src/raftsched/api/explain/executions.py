@@ -18,7 +18,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.durations import format_duration
 from raftsched.model.error_patterns import warning_line
 from raftsched.model.phrases import counted, rough_duration
-from raftsched.model.retry import CIRCUIT_OPEN_CLASS, UNKNOWN_FIELD_CLASS
+from raftsched.model.retry import CIRCUIT_OPEN_CLASS, UNKNOWN_FIELD_CLASS, UNKNOWN_PATCH_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, attempts_of
 from raftsched.state.queries.handovers import retry_job_of
@@ -135,10 +135,24 @@ def _awaiting_retry(
                 error=latest[0].error,
                 error_class=UNKNOWN_FIELD_CLASS,
             )
+        if latest and latest[0].error_class == UNKNOWN_PATCH_CLASS:
+            return make_explanation(
+                "SNOOZED",
+                f"{subject} waits for a worker with newer code, and is due again {when}: {error_line(latest[0].error)}",
+                "deploy the code that has the patch; older code leaves the flow alone for an hour after it passed the"
+                " patch, and may then make it a dead letter",
+                f"execution get {record.id}",
+                until_ms=row.changed_ms,
+                error=latest[0].error,
+                error_class=UNKNOWN_PATCH_CLASS,
+            )
         is_interrupted = any(one.is_interrupted for one in latest)
         cause = "released by a worker that stopped" if is_interrupted else "snoozed by its handler"
         if latest and latest[0].error_class == CIRCUIT_OPEN_CLASS:
             cause = f"snoozed by an open circuit breaker after a failure ({error_line(latest[0].error)})"
+        elif latest and latest[0].error and not (is_interrupted or latest[0].error.startswith("snoozed for ")):
+            # The SDKs send that text for a snooze without a reason.
+            cause += f" ({error_line(latest[0].error)})"
         summary = f"{subject} was {cause}, and is due again {when}"
         return make_explanation(
             "SNOOZED", summary, retry and "retry it now to end the wait", retry, until_ms=row.changed_ms

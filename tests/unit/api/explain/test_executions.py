@@ -112,6 +112,25 @@ async def test_an_execution_whose_workers_died_is_suspected(harness: Harness) ->
     await waits(harness, job, "SUSPECTED", "2 workers died")
 
 
+@pytest.mark.parametrize(
+    ("error", "error_class", "summary", "command"),
+    [
+        ("snoozed for 0:00:03", "", "snoozed by its handler, and", "retry"),
+        ("the export is not ready", "", "snoozed by its handler (the export is not ready), and", "retry"),
+        ("this worker's code lacks the patch 'vat'", "raftsched.UnknownPatch", "lacks the patch 'vat'", "get"),
+    ],
+)
+async def test_a_snooze_shows_its_reason(
+    harness: Harness, error: str, error_class: str, summary: str, command: str
+) -> None:
+    job = await harness.ready()
+    failure = {"token": harness.lease_after().token, "execution": 1, "snooze": True, "retry_after_ms": 3_000}
+    failure |= {"error": error, "error_classes": [error_class] if error_class else []}
+    harness.core.apply(Command(fail={"failures": [failure]}))
+    explanation = await why(harness, job, "SNOOZED", summary)
+    assert explanation.command == f"raftsched execution {command} 1"
+
+
 async def test_a_failure_shows_its_error_and_the_next_step(harness: Harness) -> None:
     job, error = await harness.ready(), "OSError: no route\n  File x.py"
     for fields, reason in (({"snooze": True}, "SNOOZED"), ({}, "BACKOFF"), ({"permanent": True}, "FAILED")):
