@@ -1513,7 +1513,8 @@ type JournalEntry struct {
 	Repeat  uint32         `protobuf:"varint,4,opt,name=repeat,proto3" json:"repeat,omitempty"`
 	Outcome JournalOutcome `protobuf:"varint,5,opt,name=outcome,proto3,enum=raftsched.v1.JournalOutcome" json:"outcome,omitempty"`
 	// With FAILED and TIMED_OUT: the handler has gone past the failure, so the outcome is final. Otherwise the next run
-	// repeats a failed step, and a replay waits again.
+	// repeats a failed step, and a replay waits again. The failure of a step with its own key has this flag at once, and
+	// loses it if the handler ends without another call; see AmendJournalRequest.unhandled_steps.
 	Handled bool `protobuf:"varint,6,opt,name=handled,proto3" json:"handled,omitempty"`
 	// Another step or spawn of the run was in progress during this one, so the order may differ between runs.
 	Concurrent bool                   `protobuf:"varint,7,opt,name=concurrent,proto3" json:"concurrent,omitempty"`

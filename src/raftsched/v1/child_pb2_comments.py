@@ -73,7 +73,7 @@ COMMENTS = {
     'raftsched.v1.JournalEntry.position': 'From 0, in the order in which the calls first reached the cluster.',
     'raftsched.v1.JournalEntry.name': 'The name of a step, a patch or a cleanup, or the key of the spawn that was made or cancelled. The cleanups of a cancelled execution are a last spawn with the key "raftsched.cleanup".',
     'raftsched.v1.JournalEntry.repeat': 'See StepCall.repeat, CheckWaitRequest.repeat and SetCleanupRequest.repeat.',
-    'raftsched.v1.JournalEntry.handled': 'With FAILED and TIMED_OUT: the handler has gone past the failure, so the outcome is final. Otherwise the next run repeats a failed step, and a replay waits again.',
+    'raftsched.v1.JournalEntry.handled': 'With FAILED and TIMED_OUT: the handler has gone past the failure, so the outcome is final. Otherwise the next run repeats a failed step, and a replay waits again. The failure of a step with its own key has this flag at once, and loses it if the handler ends without another call; see AmendJournalRequest.unhandled_steps.',
     'raftsched.v1.JournalEntry.concurrent': 'Another step or spawn of the run was in progress during this one, so the order may differ between runs.',
     'raftsched.v1.JournalEntry.value': "A step's result, or a signal's value.",
     'raftsched.v1.JournalEntry.error': 'Why a step is FAILED or RESULT_LOST.',
