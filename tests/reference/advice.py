@@ -55,7 +55,9 @@ _OF_EXECUTION: dict[str, Callable[[Execution], bool]] = {
     "CONCURRENCY_KEY_TAKEN": lambda one: one.state == "WAITING" and bool(one.spec.concurrency_key),
     "WAITS_FOR_CHILDREN": lambda one: one.state in SUSPENDED and bool(one.family.unfinished),
     "JOURNAL_WARNING": lambda one: (
-        one.family.may_be_warned or any(it.warned_run for it in one.job.executions if it.family is one.family)
+        one.family.may_be_warned
+        or any(it.warned_run for it in one.job.executions if it.family is one.family)
+        or (one.state == "SUCCEEDED" and any(one.signals.has_events(name, one.family.round) for name in one.signals))
     ),
     "SIGNAL_TOO_LATE": lambda one: (
         bool(one.visible_signals) and any(it.outcome == "TIMED_OUT" for it in one.family.journal.values())

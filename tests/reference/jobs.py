@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
 from raftsched.client import JobSpec
+from tests.reference.signals import Signals
 
 MINUTE_MS = 60_000
 # The key of the only occurrence of a job that runs once.
@@ -143,12 +144,12 @@ class Family:
     # The failed children that a wait has reported, and those of them that the handler has then gone past.
     shown: set["Job"] = field(default_factory=set)
     handled: set["Job"] = field(default_factory=set)
-    signals: dict[str, bytes] = field(default_factory=dict)
+    signals: Signals = field(default_factory=Signals)
     # The payload for which each signal was sent, and the signals that waits have returned.
     sent_for: dict[str, str] = field(default_factory=dict)
     received: set[str] = field(default_factory=set)
-    # Those of them that were sent again since a wait last returned them.
-    sent_again: set[str] = field(default_factory=set)
+    # Those of them that were sent again since a wait last returned them, with the arrival of the first repeat.
+    sent_again: dict[str, int] = field(default_factory=dict)
     # By step: whether it has a key of its own, which is None after a renewal, and the number of renewals.
     step_keys: dict[object, tuple[bool | None, int]] = field(default_factory=dict)
     # The key that the cluster has given for each step and number of renewals.
@@ -296,7 +297,7 @@ class Execution:
         return self.is_cut_off or job.is_being_handled or (job.is_handled and job.is_needed and job.parent.strict)
 
     @property
-    def signals(self) -> dict[str, bytes]:
+    def signals(self) -> Signals:
         """The signals that were sent to it."""
         return self.family.signals if self.job.recurs or self.is_triggered else self.job.signals
 
@@ -324,6 +325,18 @@ class Execution:
         shared = {} if self.strict or not self.family.journal else self.job.shared_signals
         fitting = {name: value for name, (value, payload) in shared.items() if payload == self.payload}
         return self.signals | fitting | self.signals
+
+    def replace_signal(self, name: str, following: tuple[bytes, int] | None) -> None:
+        """Forgets a signal's value, also in the job's copy. `following` is the next value, with its arrival."""
+        shared, payload = self.job.shared_signals, self.sent_for[name]
+        if shared.get(name) == (self.signals[name], payload) and not (self.is_triggered and name in self.job.signals):
+            del shared[name]
+        if following is None:
+            del self.signals[name]
+            return
+        self.signals.place(name, *following)
+        if not (self.job.recurs or self.is_triggered):
+            shared.place(name, (following[0], payload), following[1])
 
 
 @dataclass(eq=False)
@@ -391,10 +404,10 @@ class Job:
     absent: dict[int, dict["Job", bool]] = field(default_factory=dict)
     # The execution that has spawned it, or that execution's replay.
     parent: Execution | None = None
-    signals: dict[str, bytes] = field(default_factory=dict)
+    signals: Signals = field(default_factory=Signals)
     sent_for: dict[str, str] = field(default_factory=dict)
     # The value of each signal to any run of a one-off, with that run's payload.
-    shared_signals: dict[str, tuple[bytes, str]] = field(default_factory=dict)
+    shared_signals: Signals = field(default_factory=Signals)
     # The ended parents in its trees whose unfinished children count against its overlap policy.
     orphaned: list[Execution] = field(default_factory=list)
 

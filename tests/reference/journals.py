@@ -110,17 +110,17 @@ class Journals(Deployments):
 
     def _forget_signals(self, execution: Execution, start: int | None) -> None:
         """Forgets the signals of the waits from this position on, and those that were sent for the old payload."""
-        family, job = execution.family, execution.job
+        family = execution.family
         entries = [] if start is None else [*family.journal.values()][start:]
         returned = {entry.signal for entry in entries}
         family.received -= returned
+        family.sent_again = {name: one for name, one in family.sent_again.items() if name not in returned}
         checks_payload = execution.has_new_payload or not family.journal
-        for name, value in [*execution.signals.items()]:
-            if name in returned or (checks_payload and execution.sent_for[name] != execution.next_payload):
-                del execution.signals[name]
-                is_of_other_run = execution.is_triggered and name in job.signals
-                if job.shared_signals.get(name) == (value, execution.sent_for[name]) and not is_of_other_run:
-                    del job.shared_signals[name]
+        for name in [*execution.signals]:
+            is_outdated = execution.sent_for[name] != execution.next_payload
+            if name in returned or (checks_payload and is_outdated):
+                moves_up = not is_outdated and execution.signals.has_events(name, family.round)
+                execution.replace_signal(name, execution.signals.queued[name].pop(0) if moves_up else None)
 
     def _forget_from(self, execution: Execution, start: int) -> None:
         family = execution.family

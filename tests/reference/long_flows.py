@@ -117,15 +117,18 @@ class LongFlows(Turns):
 
     def _begin_round(self, flow: Execution, payload: str) -> None:
         old, job = flow.family, flow.job
-        for name in [*flow.signals]:
-            has_copy = job.shared_signals.get(name) == (flow.signals[name], flow.sent_for[name])
+        for name in old.received & {*flow.signals}:
+            if name not in old.sent_again:
+                flow.replace_signal(name, queued.pop(0) if (queued := flow.signals.queued.get(name)) else None)
+            elif flow.is_triggered:
+                flow.signals.place(name, flow.signals[name], old.sent_again[name])
+            else:
+                flow.replace_signal(name, (flow.signals[name], old.sent_again[name]))
+        for name, value in flow.signals.items():
+            has_copy = job.shared_signals.get(name) == (value, flow.sent_for[name])
             if has_copy and not (flow.is_triggered and name in job.signals):
-                job.shared_signals[name] = flow.signals[name], payload
-                if name in old.received - old.sent_again:
-                    del job.shared_signals[name]
+                job.shared_signals[name] = value, payload
             flow.sent_for[name] = payload
-            if name in old.received - old.sent_again:
-                del flow.signals[name]
         flow.family = Family(has_begun=True, signals=old.signals, sent_for=old.sent_for, round=old.round + 1)
         flow.family.cleanups, flow.family.has_named = old.cleanups, old.has_named
         flow.family.seen_keys = {((old.round, *step), 0): key for step, key in old.seen_keys.items()}

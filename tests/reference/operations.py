@@ -493,6 +493,24 @@ def work_as_long_flow(world: World, step: Step) -> None:
     world.reached |= {"later round"} if flow.family.round else set()
 
 
+def work_as_loop(world: World, step: Step) -> None:
+    """Lets a flow take one of its signals, and usually continue as new. Signals come before and after its wait."""
+    if not (found := _lease(world, step, 1)):
+        return
+    flow = found[0]
+    step.namespace = flow.job.spec.namespace
+    for call, chance in (
+        (tree_calls.send_events, 0.5),
+        (tree_calls.wait_for_event, 1),
+        (tree_calls.send_events, 0.4),
+        (long_flow_calls.continue_as_new, 0.7),
+    ):
+        if step.rng.random() < chance and not flow.must_suspend:
+            call(world, step, flow)
+    _report(world, step, [flow])
+    world.reached |= {"later round"} if flow.family.round else set()
+
+
 def cancel_flow(world: World, step: Step) -> None:
     """Cancels a flow with cleanups, or one of its ancestors."""
     if flows := [one for one in world.model.executions() if one.family.cleanups and one.state not in ENDS]:
@@ -679,6 +697,7 @@ OPERATIONS: dict[Operation, tuple[int, str | None]] = {
     work_as_parent: (25, "trees"),
     work_as_long_flow: (30, "long flows"),
     cancel_flow: (8, "long flows"),
+    work_as_loop: (80, "loops"),
     tree_calls.send_signal: (5, "trees"),
     tree_calls.misuse_tree: (2, "trees"),
     key_calls.send: (25, "job keys"),

@@ -46,10 +46,12 @@ SEEDS = {
     8084: "",
     # A tenant whose own limit has only a weight stays within the default's concurrency.
     9001: "",
+    10008: "work_as_loop",
 }
 # The rare states that seeds must reach.
 REACHED = {4037: {"paced handler", "open breaker"}, 7053: {"open breaker", "spared probe"}}
 REACHED[8018] = {"cleanup", "later round", "unclaimed step"}
+REACHED[10008] = {"later round", "queued signal"}
 # Between them, these have workflows, calendars, deployments, trees, job keys, searches, outages and `fifo`.
 SHORT_SEEDS = (10, 1052, 2116, 4037, 6007)
 # The first seeds that detect the mutants. The search continues from here if the random draws change.

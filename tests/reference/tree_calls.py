@@ -11,7 +11,19 @@ from google.protobuf.message import Message
 from raftsched.client import JobSpec, Parent, Waiting
 from raftsched.client.messages.convert import job_message
 from raftsched.v1 import child_pb2, dedup_pb2
-from tests.reference.jobs import ENDS, PAUSE, PAUSED_STEP, SLEEP, SUSPENDED, Entry, Execution, Identity, Upload, Wait
+from tests.reference.jobs import (
+    ENDS,
+    PAUSE,
+    PAUSED_STEP,
+    SLEEP,
+    SUSPENDED,
+    Entry,
+    Execution,
+    Identity,
+    Job,
+    Upload,
+    Wait,
+)
 from tests.reference.specs import Specs, describe
 from tests.reference.world import RuleBroken, Step, World, attempt, expect
 
@@ -243,7 +255,7 @@ def _call(world: World, method: str, request: Message) -> Any:
 
 def send_signal(world: World, step: Step) -> None:
     """Signals a job or an execution, preferably one that waits for a signal."""
-    rng, client = step.rng, world.clients[step.namespace]
+    rng = step.rng
     if not (jobs := [job for job in world.model.present() if job.spec.namespace == step.namespace]):
         return
     weights = [1 + 20 * any(one.family.wait and one.family.wait.signal for one in job.unfinished) for job in jobs]
@@ -254,7 +266,27 @@ def send_signal(world: World, step: Step) -> None:
     if name == "sent" and execution and execution.family.wait and execution.family.wait.is_sleep:
         name = SLEEP
     step.text, step.rule = f"signal {name} = {value} to {f'{execution.id} of ' if execution else ''}{job}", RULE
-    distinct = name != SLEEP and job.id % 3 == 0
+    _signal(world, step, job, execution, name, value, distinct=name != SLEEP and job.id % 3 == 0)
+
+
+def send_events(world: World, step: Step, flow: Execution) -> None:
+    """Sends a few signals to the flow, most of them as an outbox does."""
+    rng = step.rng
+    for _ in range(rng.randint(1, 4)):
+        name, value, distinct = rng.choice(_SIGNALS), rng.choice((b"password-1", b"password-2")), rng.random() < 0.7
+        step.text += f", get the {'distinct ' * distinct}signal {name} = {value}"
+        _signal(world, step, flow.job, flow, name, value, distinct=distinct)
+    world.reached |= {"queued signal"} if any(flow.signals.queued.values()) else set()
+
+
+def wait_for_event(world: World, step: Step, flow: Execution) -> None:
+    _check_wait(world, step, flow, Wait(signal="paid", other_signals=("sent",) * (flow.strict is not None)), None)
+
+
+def _signal(
+    world: World, step: Step, job: Job, execution: Execution | None, name: str, value: bytes, *, distinct: bool
+) -> None:
+    client = world.clients[step.namespace]
     is_new = world.model.signal(job, execution, name, value, distinct=distinct)
     if distinct:
         receiver = {"execution_id": execution.id} if execution else {"id": job.id}
@@ -268,7 +300,7 @@ def send_signal(world: World, step: Step) -> None:
         response = attempt(client.signal_execution if execution else client.signal, (execution or job).id, name, value)
     if expect(response, is_new is not None, RULE):
         _compare("whether the signal is new", response, is_new)
-        step.is_audited = is_new
+        step.is_audited |= is_new
 
 
 def misuse_tree(world: World, step: Step) -> None:

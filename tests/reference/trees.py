@@ -21,6 +21,7 @@ from tests.reference.jobs import (
     ms,
 )
 from tests.reference.journals import Journals
+from tests.reference.signals import next_arrival
 
 
 class Trees(Journals):
@@ -93,7 +94,7 @@ class Trees(Journals):
             entry.signal, entry.value = next(one for one in parent.visible_signals.items() if one[0] in wait.signals)
             family.may_be_warned = True
             family.received.add(entry.signal)
-            family.sent_again.discard(entry.signal)
+            family.sent_again.pop(entry.signal, None)
 
     def cancel_children(self, parent: Execution, key: str) -> None:
         self._record(parent, "CANCEL", key)
@@ -147,20 +148,26 @@ class Trees(Journals):
             execution = next(iter(runs or job.executions[-1:] * job.has_fired), None)
         signals, is_triggered = (execution or job).signals, execution and execution.is_triggered
         has_ended = (execution.is_cut_off or not execution.is_open) if execution else job.is_cancelled
-        if name in signals or has_ended:
-            if distinct or (execution.visible_signals if is_triggered else signals).get(name) != value:
-                return None
-            if execution:
-                execution.family.sent_again |= {name} & execution.family.received
-            return False
-        signals[name] = value
         payload = (execution or job.spec).payload
         if execution and execution.state == "DEAD_LETTER":
             payload = execution.next_payload
+        if name in signals or has_ended:
+            may_queue = not has_ended and (execution or job).sent_for[name] == payload
+            if distinct and may_queue:
+                signals.enqueue(name, value)
+                return True
+            if (execution.visible_signals if is_triggered else signals).get(name) != value:
+                return None
+            if may_queue and execution and name in execution.family.received:
+                if not (queued := signals.queued.get(name)):
+                    execution.family.sent_again.setdefault(name, next_arrival())
+                elif queued[-1][0] != value:
+                    signals.enqueue(name, value)
+            return False
+        signals.place(name, value, next_arrival())
         (execution or job).sent_for[name] = payload
         if not (job.recurs or (is_triggered and name in job.shared_signals)):
-            job.shared_signals.pop(name, None)
-            job.shared_signals[name] = value, payload
+            job.shared_signals.place(name, (value, payload), next_arrival())
         return True
 
     def cancel(self, job: Job) -> bool:
@@ -214,7 +221,7 @@ class Trees(Journals):
         if afresh or start is not None:
             self._renew_keys(family, start or 0)
         if afresh:
-            fresh.family = Family(signals=dict(family.signals), sent_for=dict(family.sent_for))
+            fresh.family = Family(signals=family.signals.hand_over(), sent_for=dict(family.sent_for))
             fresh.family.step_keys, fresh.family.seen_keys = family.step_keys, family.seen_keys
             self._cancel_family(family)
             return True

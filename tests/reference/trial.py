@@ -55,6 +55,8 @@ FIRST_CIRCUIT_SEED = 7_000
 FIRST_LONG_FLOW_SEED = 8_000
 _INHERITANCE_CHANCES = {"inherited limit": 0.7}
 FIRST_INHERITANCE_SEED = 9_000
+_LOOP_CHANCES = {"loops": 0.5}
+FIRST_LOOP_SEED = 10_000
 # With an odd seed, ids leap before these steps, as they do at a restore.
 _RESTORED_AT = (12, 40)
 _MOST_RECOVERY_STEPS = 100
@@ -96,6 +98,7 @@ def features_of(seed: int) -> frozenset[str]:
     chances = chances | _FIFO_CHANCES if seed >= FIRST_FIFO_SEED else chances
     chances = chances | _CIRCUIT_CHANCES if seed >= FIRST_CIRCUIT_SEED else chances
     chances = chances | _INHERITANCE_CHANCES if seed >= FIRST_INHERITANCE_SEED else chances
+    chances = chances | _LOOP_CHANCES if seed >= FIRST_LOOP_SEED else chances
     chosen += ["trees", "long flows"] * (seed >= FIRST_LONG_FLOW_SEED)
     return frozenset(chosen + [name for name, chance in chances.items() if rng.random() < chance])
 

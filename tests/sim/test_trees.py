@@ -18,7 +18,7 @@ SETTINGS = Settings(fault_s=8.0, clients=1, plan=FaultPlan(("crashes", "workers"
 
 def test_parents_spawn_and_wait_while_nodes_and_workers_crash() -> None:
     unseen = {"interrupted uploads", "SUSPEND", "DONE", "reads of handled failures", "deleted trees"}
-    unseen |= {"pauses between tries", "'cleanups'", "'rounds'", "unclaimed steps"}
+    unseen |= {"pauses between tries", "'cleanups'", "'rounds'", "unclaimed steps", "queued signals"}
     for seed in range(1, 60, 8):
         summary = simulate(seed, settings=SETTINGS).summary
         if not (unseen := {event for event in unseen if event not in summary}):

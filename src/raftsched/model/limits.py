@@ -245,6 +245,9 @@ UNHANDLED_AT_ONCE = 1_000
 SIGNALS_MAX = 100
 SIGNAL_NAME_MAX_LENGTH = 200
 SIGNAL_MAX_BYTES = 64 * 1024
+# The values that wait for one signal's name.
+QUEUED_SIGNALS_MAX = 100_000
+QUEUED_SIGNALS_MAX_BYTES = 64 * 1024 * 1024
 
 
 def completion_max_bytes(*, is_step: bool) -> int:

@@ -6,7 +6,7 @@ In each, `claim` reserves rows for one relay, by the same conditional UPDATE on 
 that both follow on MySQL. `time_limits.py` deducts a row's wait from its job's delay and deadline.
 
 `relay.py` also keeps the order of the rows with one job key, and of signals and cancels, which `signal_rows.py` and
-`cancel_rows.py` encode. `signal_lines.py` sends a signal or holds it. `schedule_order.py` keeps the order of the
+`cancel_rows.py` encode. `receivers.py` finds the job that gets one. `schedule_order.py` keeps the order of the
 changes of named schedules, which `schedule_rows.py` encodes. See docs/outbox.md.
 """
 

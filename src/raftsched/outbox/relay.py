@@ -17,8 +17,8 @@ earlier row of that key keeps waiting. A cancel by key counts as a row with that
 *addressed* row (see signal_rows.py) only after the row of its job, and after the earlier rows with the same address.
 
 Rows may also name one job in different ways, as a signal by its id and a cancel by its key do. Only the cluster can
-tell, so `_overtaken` keeps the order of all of a handler's rows that might. A signal for which its flow is not ready
-is *held*, and only later signals wait behind it; see signal_lines.py.
+tell, so `_overtaken` keeps the order of all of a handler's rows that might. A signal whose key has two jobs may be
+*held*, and only later signals wait behind it; see receivers.py.
 
 The changes of named schedules keep their order too; see schedule_order.py. A save or a removal also deletes the earlier
 changes of its schedules that are set aside, whose retry would undo it. A change needs no `memory`: no later change is
@@ -61,19 +61,17 @@ from raftsched.client.sync import SyncClient
 from raftsched.outbox import schedule_order, time_limits
 from raftsched.outbox.cancel_rows import cancel_of, is_cancel, key_of
 from raftsched.outbox.dead_letters import deliver_cancel
-from raftsched.outbox.held_signals import (
-    Waiting,
-    is_held,
-)
+from raftsched.outbox.receivers import Turn, Waiting, is_held
 from raftsched.outbox.schedule_rows import Mark, is_schedule, request_of
-from raftsched.outbox.signal_lines import Turn
-from raftsched.outbox.signal_rows import Addressed, has_same_receiver, is_addressed, is_signal
+from raftsched.outbox.signal_rows import Addressed, addressed_of, has_same_receiver, is_addressed, is_signal
 from raftsched.outbox.table import ROUND_BYTES, Backlog, Claimed, SetAside, Table, ids_that_fit, now_ms
 
 logger = logging.getLogger(__name__)
 
 # The most rows in one round. All their jobs are in memory at once, so ROUND_BYTES bounds a round too.
 ROUND_ROWS = 200
+# While rows are held, a round retries only this many. Each takes several calls, for which new rows must wait.
+_HELD_ROWS = 10
 _LONGEST_PAUSE_S = 5.0
 # A stopping relay gets this long to finish its round. If it does not, another relay repeats the round.
 _LAST_ROUND_S = 2.0
@@ -97,7 +95,6 @@ _CANCEL_IN_DOUBT = (
     " key's present jobs are to be cancelled."
 )
 _REPLACED = "row %d of the outbox is deleted, because row %d changes the same schedule; it was set aside with: %s"
-_NO_ROW_ID = (1 << 63) - 1
 
 
 class _Round(NamedTuple):
@@ -139,6 +136,7 @@ class Relay:
         # The time of the latest claim that left no unclaimed job behind. Any unclaimed job was committed later.
         self._drained_ms = 0
         self._next_warning_ms = 0
+        self._has_held = False
 
     def hand_over(self) -> int:
         """Sends all rows that are due, and returns their number, without the rows that it sets aside.
@@ -263,7 +261,8 @@ class Relay:
             raise self._denial.with_traceback(None)
         self._denial, time_ms = None, now_ms()
         new = self._table.due(time_ms, ROUND_ROWS, has_error=False)
-        failed = self._table.due(time_ms, ROUND_ROWS - len(new), has_error=True) if len(new) < ROUND_ROWS else ()
+        room, self._has_held = min(ROUND_ROWS - len(new), _HELD_ROWS if self._has_held else ROUND_ROWS), False
+        failed = self._table.due(time_ms, room, has_error=True) if room else ()
         ids = ids_that_fit([*new, *failed])
         is_drained = len(new) < ROUND_ROWS and len(ids) >= len(new)
         rows = [*self._table.claim(ids, uuid.uuid4().hex, time_ms, time_ms + self._claim_ms)] if ids else []
@@ -308,6 +307,11 @@ class Relay:
         by_handler = {one: Waiting(self._claimed_before(rows[-1].id + 1, {one})) for one in handlers}
         for row in rows:
             waiting = by_handler[row.handler]
+            # Held rows come due in any order. Once the choice is clear, they leave together.
+            for signal in waiting.held_before(addressed_of(row)) if is_held(row) else ():
+                yield (done := self._take_turn(signal.row, waiting))
+                if not done.registered:
+                    break
             for earlier in () if is_held(row) else waiting.others_before(row):
                 if has_same_receiver(earlier, row) and (error := self._take_turn(earlier, waiting).error):
                     yield self._settle([row], {row: error}, {})
@@ -317,16 +321,16 @@ class Relay:
 
     def _take_turn(self, row: Claimed, waiting: Waiting) -> _Round:
         waiting.remove(row)
-        turn = Turn(self._table, self._client, waiting, now_ms(), self._claim_ms, self._memory_ms)
+        turn = Turn(self._table, self._client, waiting, now_ms(), self._claim_ms)
         try:
             is_done = turn.deliver(row, partial(self._send_receiver, waiting))
         except RaftschedError as error:
             done = self._settle([row], {row: error}, {})
         else:
+            self._has_held |= not is_done
             done = self._settle([row] if is_done else [], {}, {})
         if done.error:
             waiting.add(row._replace(error=_error_text(done.error)))
-        turn.wake_next(row, self._claimed_before(_NO_ROW_ID, {row.handler}, row.id))
         return done
 
     def _send_receiver(self, waiting: Waiting, addressed: Addressed) -> None:
@@ -415,9 +419,8 @@ class Relay:
             if row.id not in own_ids and (key := _order_key(row)) and row.id < last_ids.get(key, 0):
                 yield row
 
-    def _claimed_before(
-        self, before_id: int, handlers: set[str], after_id: int = 0, *, set_aside: bool = False
-    ) -> Iterator[Claimed]:
+    def _claimed_before(self, before_id: int, handlers: set[str], *, set_aside: bool = False) -> Iterator[Claimed]:
+        after_id = 0
         while page := self._table.claimed_between(after_id, before_id, handlers, ROUND_ROWS, set_aside=set_aside):
             yield from page
             after_id = page[-1].id

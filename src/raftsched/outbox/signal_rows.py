@@ -11,7 +11,7 @@
 A name or a key passes on to later jobs. So a relay *pins* the row before it sends it: it stores the id that it has
 found in the SignalJobRequest, and every repeat goes to that job. If a key has two jobs, it first stores the newer
 one's id as `execution_id`, and its payload's digest as `request_id`. That keeps the row from later jobs and arguments
-until the choice is made; see held_signals.py.
+until the choice is made; see receivers.py.
 
 `due_ms` is stored with DUE_OFFSET_MS added. SQL recognizes the row by the prefix of its request id.
 """
@@ -61,7 +61,7 @@ class Addressed(NamedTuple):
         return self.request.id or self.request.execution_id
 
     async def deliver(self, client: "Client") -> None:
-        """Sends a pinned row. A signal whose name is taken raises SignalConflict, also for an equal value."""
+        """Sends a pinned row. The cluster queues a signal whose name is taken."""
         if not is_signal(self.row):
             await deliver_cancel(CancelById(self.row.handler, self.request.id), client)
             return

@@ -345,7 +345,12 @@ class TreeClient(SimClient):
 
     async def _signal_root(self) -> None:
         root = self._rng.choice(self._roots[-2:])
-        await self._call("SignalJob", child_pb2.SignalJobRequest(id=root, signal=SIGNAL, value=b"%d" % root))
+        request = child_pb2.SignalJobRequest(id=root, signal=SIGNAL, value=b"%d" % root)
+        # Only a cluster that has rounds queues signals. The values that no round takes must go with their job.
+        request.distinct = self._watch.is_long.get(root, False)
+        response = await self._call("SignalJob", request)
+        if request.distinct and root in self._watch.signalled and not response.existed:
+            self._ledger.count("queued signals")
         self._watch.signalled.add(root)
 
     async def _cancel_root(self) -> None:

@@ -254,27 +254,50 @@ class SignalCases(WithDatabase):
         self.write(inbox.prepare_signal("mail", "d", **KEYED))
         assert self.poll() == [*enumerate("abcd")]
 
-    def test_a_conflict_with_a_flow_that_does_not_loop_is_logged_once_and_set_aside_after_memory(self):
-        signal = partial(parcel.prepare_signal, **KEYED)
-        self.write(parcel.using(**KEYED).prepare(1), signal("verdict", "y"), signal("verdict", "n"), signal("packed"))
-        with self.assertLogs("raftsched.outbox", "WARNING") as logs:
-            assert self.poll() == [(1, "y")]
-        assert len(logs.records) == 1
-        with self.assertLogs("raftsched", "ERROR"), later(days=7):
-            self.relay().hand_over()
-        assert [row.error.partition(":")[0] for row in self.relay().set_aside()] == ["SignalConflict"]
+    def test_a_flow_that_ends_without_reading_another_value_has_a_warning(self):
+        for number, second in enumerate("yn"):
+            signal = partial(parcel.prepare_signal, job=second)
+            self.write(parcel.using(job_name=second).prepare(number), signal("verdict", "y"), signal("verdict", second))
+            self.write(signal("packed"))
+        assert self.poll(1) == [(0, "y"), (1, "y")]
+        assert self.warnings() == ["", ""]
+        self.write(*(parcel.prepare_signal("shipped", job=name) for name in "yn"))
+        self.answers()
+        assert self.warnings() == ["", 'The flow has ended, and left 1 more of the signal "verdict" unread.']
+        assert any('"verdict" unread' in one.summary for one in app.client.explain("n").also)
 
-    def test_a_poll_leaves_the_rows_behind_the_first_of_a_line_alone(self):
-        mails = (inbox.prepare_signal("mail", number, **KEYED) for number in range(40))
-        self.write(inbox.using(**KEYED).prepare(0), *mails)
-        relay = outbox.relay(self.engine, app.client, claim=600)
-        with mock.patch.object(relay._table, "claimed_between", wraps=relay._table.claimed_between) as scan:
-            relay.hand_over()
-        assert scan.call_count < 20
-        for _ in range(3):
-            self.cluster.run_until_idle()
+    def warnings(self):
+        return [app.client.get_execution(job.last_execution_id).journal.warning for job in self.cluster.jobs()]
+
+    def test_a_backlog_leaves_the_outbox_while_no_worker_runs(self):
+        values = ["apple", "apple", "pear", *range(20)]
+        items = (cart.prepare_signal("item", value, **KEYED) for value in values)
+        self.write(cart.using(**KEYED).prepare(0), *items, cart.prepare_signal("close", "end", **KEYED))
+        assert (self.relay().hand_over(), self.relay().backlog()) == (25, Backlog(0, None, 0))
+        assert self.answers() == [*enumerate([*values, "end"])]
+
+    def test_a_repeat_in_the_first_round_lets_no_later_signal_overtake(self):
+        signal = partial(cart.prepare_signal, **KEYED)
+        self.write(cart.using(**KEYED).prepare(0), signal("item", "ask"))
+        self.poll(1)
+        self.write(signal("item", "ask"), signal("item", "pear"), signal("close", "end"), *[signal("answer")] * 2)
+        assert self.poll(1) == [*enumerate(("ask", "ask", "pear", "end"))]
+
+    def test_a_round_retries_only_a_few_held_rows_and_they_all_leave_once_the_choice_is_clear(self):
+        send, signal = parcel.using(**KEYED).prepare, partial(parcel.prepare_signal, **KEYED)
+        self.write(send(1))
+        self.poll(1)
+        self.write(send(2), *(signal("verdict", number) for number in range(40)))
+        relay = self.relay()
+        assert relay._send(relay._claim()).registered == 1
+        app.client.cancel(self.cluster.jobs()[0].id)
+        with later(minutes=1):
             claimed = relay._claim()
-            assert (len(claimed), relay._send(claimed).registered) == (1, 1)
+            assert len(claimed) == 10
+            relay._send(claimed)
+            relay.hand_over()
+        self.write(signal("packed"))
+        assert self.answers() == [(2, 0)]
 
     def test_a_cancel_of_a_dead_letter_is_set_aside_and_works_after_the_replay(self):
         self.make_dead_letters()
@@ -309,13 +332,12 @@ class SignalCases(WithDatabase):
     def replay(self):
         app.client.replay([one.execution.id for one in app.client.dead_letters()])
 
-    def test_a_cancel_does_not_wait_behind_a_conflict(self):
+    def test_a_cancel_ends_a_job_with_queued_signals(self):
         for address in (NAMED, KEYED):
             signals = (checkout.prepare_signal("approved", value, **address) for value in range(3))
             self.write(order(1, address), *signals, checkout.prepare_cancel(**address))
-        with self.assertLogs("raftsched", "ERROR"):
-            self.relay().hand_over()
-        assert (self.states(), self.relay().backlog()) == ([JobState.CANCELLED] * 2, Backlog(0, None, 4))
+        self.relay().hand_over()
+        assert (self.states(), self.relay().backlog()) == ([JobState.CANCELLED] * 2, Backlog(0, None, 0))
 
     def test_no_row_overtakes_one_that_another_relay_has_claimed(self):
         for number, address in enumerate((NAMED, KEYED)):

@@ -29,6 +29,7 @@ from raftsched.client.transport import read_only
 from raftsched.outbox.sqlalchemy import Outbox
 from raftsched.testing import FlowCheck, FlowProblem, LocalCluster
 from tests.unit.pages import ROOT, code_blocks
+from tests.unit.testing.distinct_signals import queue
 from tests.waiting import EXPIRING_S
 
 Handler = Callable[[Context], Any]
@@ -291,6 +292,21 @@ def test_an_unread_signal_that_no_longer_fits_its_type_fails(cluster: LocalClust
     problem = problem_of(cluster, expecting(list[int]))
     assert (sorted(problem.job_ids), problem.would_fail) == ([woken, early], True)
     assert "the wait for the signal 'paid' got a value that does not fit" in problem.error
+
+
+def test_a_queued_signal_that_no_longer_fits_its_type_fails(cluster: LocalCluster) -> None:
+    def expecting(kind: Any) -> Handler:
+        def flow(ctx: Context) -> None:
+            ctx.wait(signal="paid", kind=kind)
+            ctx.sleep(60)
+
+        return flow
+
+    start(cluster, expecting(int | str))
+    queue(cluster, cluster.jobs()[0].id, "paid", 7, 8, "nine")
+    cluster.run_until_idle()
+    assert check(cluster, app_with(expecting(int | str))) == PASSED
+    assert "got a value that does not fit" in problem_of(cluster, expecting(int)).error
 
 
 def test_a_flow_that_stays_in_an_abandoned_queue_is_named(cluster: LocalCluster) -> None:

@@ -27,8 +27,6 @@ from raftsched.store import id_columns
 from raftsched.store.environment import View
 from raftsched.v1 import child_pb2, child_pb2_grpc, execution_pb2, job_pb2
 
-_SENT_BEFORE = "The signal has this value already, and takes no further event until its flow continues as new."
-
 _UnderLease = child_pb2.SpawnChildrenRequest | child_pb2.SetCleanupRequest | child_pb2.ContinueAsNewRequest
 
 
@@ -230,8 +228,6 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
             job = await self._gate.read(partial(_job_with_equal_signal, request), job_pb2.ReadOptions(), context)
             if job is None:
                 raise
-            if request.distinct:
-                raise SignalConflict(_SENT_BEFORE, field="signal", signal=request.signal, equal="true") from None
             sent = Signalled(job, existed=True)
         if isinstance(sent, Repeated):
             job = request.id or await self._gate.read(partial(_job_of, request), job_pb2.ReadOptions(), context)

@@ -8,6 +8,7 @@ from raftsched.internal.v1.journal_pb2 import StoredJournal
 from raftsched.model.phrases import NOT_UNDONE
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, attempts_of
+from raftsched.state.queries.journal import warning_of
 from raftsched.state.queries.replay_preview import preview_plain_replay
 from raftsched.store.executions import families, journals, signal_rows
 from raftsched.v1.child_pb2 import JOURNAL_OUTCOME_TIMED_OUT, JournalEntry, PreviewReplayResponse
@@ -27,8 +28,8 @@ def explain_journal(ctx: ExplainContext, record: ExecutionRecord, subject: str) 
     if (journal := journals.of_execution(ctx.view, record.id)) is None:
         return []
     found, command = [], f"execution journal {record.id}"
-    if journal.warning:
-        summary = f"{subject} may have lost or repeated work: {journal.warning}"
+    if warning := warning_of(ctx.view, journal):
+        summary = f"{subject} may have lost or repeated work: {warning}"
         remedy = "check its effects and correct the handler"
         remedy += "; a strict handler would have failed instead" if journal.warning_token else ""
         found.append(make_explanation("JOURNAL_WARNING", summary, remedy, command))

@@ -23,7 +23,7 @@ from raftsched.state.rules.occurrences import deferral
 from raftsched.state.rules.retention import kept_children
 from raftsched.state.rules.row_budget import MAX_ROWS, Budget
 from raftsched.store import keys, rows
-from raftsched.store.executions import families, family_walks, journals, trees, winding_down
+from raftsched.store.executions import families, family_walks, journals, signal_rows, trees, winding_down
 from raftsched.store.executions.family_walks import Action, Position, Walk
 from raftsched.store.executions.replays import is_finished
 from raftsched.store.jobs import job_table
@@ -224,7 +224,8 @@ def _remove(context: ApplyContext, walk: Walk, position: Position, budget: Budge
         return position
     # The limits on spawns, timeouts and signals bound the rest.
     for prefix in (families.own_key(family.id), families.key_of(families.SIGNAL, family.job, family.id)):
-        writer.delete_many(table, list(families.scan_keys(writer, prefix)))
+        writer.delete_many(table, found := list(families.scan_keys(writer, prefix)))
+        signal_rows.discard_queues(writer, found)
     writer.delete(table, families.key_of(families.TO_RECHECK, family.id))
     return None
 

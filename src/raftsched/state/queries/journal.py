@@ -1,9 +1,11 @@
 """Reads an execution's journal; see state/rules/children/journal.py."""
 
 from collections.abc import Sequence
+from itertools import islice
 from typing import NamedTuple
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.internal.v1.journal_pb2 import StoredJournal
 from raftsched.model.errors import ExecutionNotFound
 from raftsched.model.transitions import ExecutionState
 from raftsched.store import keys, rows
@@ -28,6 +30,8 @@ from raftsched.v1.execution_pb2 import JournalSummary, ResultEncoding
 from raftsched.v1.job_pb2 import ChildCounts
 
 _PAGE_BYTES = 1024 * 1024
+# `list_unused` shows only this many of a signal's queued values, because each page lists them all anew.
+_QUEUED_SHOWN = 1_000
 _CALLED_AGAIN = "A replay has called this step again, so its own error is no longer kept."
 _BETWEEN_RUNS = (ExecutionState.PENDING, ExecutionState.FAILED, ExecutionState.SNOOZED, ExecutionState.DEAD_LETTER)
 
@@ -43,11 +47,26 @@ def summary_of(view: View, execution: int) -> JournalSummary | None:
     journal = journals.of_execution(view, execution)
     if journal is None or not (journal.length or journal.warning or journal.round):
         return None
-    summary = JournalSummary(entries=journal.length, warning=journal.warning, round=journal.round)
+    summary = JournalSummary(entries=journal.length, warning=warning_of(view, journal), round=journal.round)
     if journal.is_open_ended and (execution_row := ExecutionReader(view).get(keys.pack_id(execution))):
         row = rows.ExecutionRow.unpack(execution_row)
         summary.may_lack_step = row.token != journal.unclaimed_token or row.status in _BETWEEN_RUNS
     return summary
+
+
+def warning_of(view: View, journal: StoredJournal) -> str:
+    """Returns the stored warning, or else says that the flow has succeeded without reading its queued signals."""
+    family = None if journal.warning else families.of_execution(view, journal.execution)
+    if family is None:
+        return journal.warning
+    for owner in (family.id,) if signal_rows.is_triggered(view, journal.execution) else (0, family.id):
+        for key in signal_rows.keys_of(view, family.job, owner).values():
+            queue = signal_rows.queue_at(view, key)
+            if queue and not signal_rows.has_only_duplicates(view, key, queue, journal.round):
+                row = ExecutionReader(view).get(keys.pack_id(journal.execution))
+                if row and row[rows.EXECUTION_STATUS] == ExecutionState.SUCCEEDED:
+                    return f'The flow has ended, and left {queue.length:,} more of the signal "{queue.name}" unread.'
+    return ""
 
 
 def list_entries(view: View, execution: int, *, start: int = 0, limit: int, with_counts: bool = True) -> JournalPage:
@@ -80,8 +99,10 @@ def list_unused(view: View, execution: int, signals: Sequence[str], *, start: in
         raise ExecutionNotFound(field="execution_id", execution_id=str(execution))
     job, family = rows.number_at(execution_row, rows.EXECUTION_JOB), families.of_execution(view, execution)
     received = signal_rows.received(view, family)
-    unread = (name for name in signals if families.hashed(name) not in received)
-    came = [seen for name in unread if (seen := signal_rows.find(view, job, family, name))]
+    came: list[signal_rows.Seen] = []
+    for seen in filter(None, (signal_rows.find(view, job, family, name) for name in signals)):
+        came += [] if families.hashed(seen.name) in received else [seen]
+        came += (seen._replace(key=key) for key in islice(signal_rows.queued_keys(view, seen.key), _QUEUED_SHOWN))
     upload = family and families.named_cleanups(view, family.id)
     pages = [*families.scan_keys(view, families.key_of(families.PAGE, upload.id))] if upload else []
     items: list[signal_rows.Seen | bytes] = [*came, *pages]

@@ -3,12 +3,15 @@
 SIGNAL, job u64, family u64 (0: a one-off job's), hash of the name -> encoding u8, value
 the key of a signal, ARRIVAL -> a number u64 that grows with each signal
 the key of a signal, RECEIVER -> Receiver
+the key of a signal, QUEUE, Queue.id u64 -> Queue
+PAGE, Queue.id u64, the value's ARRIVAL u64 -> encoding u8, value: these are discarded like the pages of an upload
 TRIGGERED, execution u64 -> empty: a triggered run of a one-off, or its replay
-OWN, family u64, RECEIVED, hash of the name -> a wait has returned this signal; empty, or SENT_AGAIN since
+OWN, family u64, RECEIVED, hash of the name -> a wait has returned this signal; empty, or the ARRIVAL of a later repeat
 
 Signals that earlier releases wrote may lack the rows ARRIVAL and RECEIVER.
 """
 
+import struct
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
@@ -16,12 +19,13 @@ from raftsched.model.limits import SIGNALS_MAX
 from raftsched.store import keys
 from raftsched.store.environment import Reads
 from raftsched.store.executions import families, journals
-from raftsched.store.executions.families import SIGNAL, TRIGGERED, Family, hashed, key_of
+from raftsched.store.executions.families import PAGE, SIGNAL, TRIGGERED, Family, hashed, key_of
 from raftsched.store.jobs import payloads
 from raftsched.store.writer import Writer
 
-ARRIVAL, RECEIVER = b"a", b"r"
-SENT_AGAIN = b"\x01"
+ARRIVAL, RECEIVER, QUEUE = b"a", b"r", b"q"
+_KEY_BYTES = len(key_of(SIGNAL, 0, 0) + hashed(""))
+_QUEUE = struct.Struct(f">IQQ{len(hashed(''))}s")
 
 
 class Receiver(NamedTuple):
@@ -32,6 +36,18 @@ class Receiver(NamedTuple):
 
     def pack(self) -> bytes:
         return bytes((self.is_triggered,)) + self.payload_digest
+
+
+class Queue(NamedTuple):
+    """The values that wait for a signal's name. It is never empty, and has the same Receiver as its signal."""
+
+    id: int
+    name: str
+    length: int = 0
+    size_bytes: int = 0
+    # The ARRIVAL of the newest value that differs from the one before it, or 0; and the hash of the newest value.
+    last_change: int = 0
+    last_digest: bytes = b""
 
 
 class Seen(NamedTuple):
@@ -53,20 +69,20 @@ def key_of_copy(key: bytes) -> bytes:
 
 def keys_of(reader: Reads, job: int, family: int) -> dict[bytes, bytes]:
     """Returns the keys of the job's or the family's signals, by their hashed names."""
-    prefix, size = key_of(SIGNAL, job, family), len(signal_key(job, family, ""))
-    return {key.removeprefix(prefix): key for key in families.scan_keys(reader, prefix) if len(key) == size}
+    prefix = key_of(SIGNAL, job, family)
+    return {key.removeprefix(prefix): key for key in families.scan_keys(reader, prefix) if len(key) == _KEY_BYTES}
 
 
 def received_key(family: Family, name: str) -> bytes:
     return families.own_key(family.id, families.RECEIVED) + hashed(name)
 
 
-def received(reader: Reads, family: Family | None) -> dict[bytes, bool]:
-    """Returns the hashed names of the signals that a wait has returned, each with whether it was sent again since."""
+def received(reader: Reads, family: Family | None) -> dict[bytes, bytes]:
+    """Returns the hashed names of the signals that a wait has returned, each with the ARRIVAL of a repeat, if any."""
     if family is None:
         return {}
     prefix = families.own_key(family.id, families.RECEIVED)
-    return {key.removeprefix(prefix): value == SENT_AGAIN for key, value in families.scan(reader, prefix)}
+    return {key.removeprefix(prefix): value for key, value in families.scan(reader, prefix)}
 
 
 def exists(reader: Reads, key: bytes) -> bool:
@@ -89,11 +105,88 @@ def receiver_at(reader: Reads, key: bytes) -> Receiver | None:
     return Receiver(bool(value[0]), value[1:]) if value else None
 
 
+def queue_at(reader: Reads, key: bytes) -> Queue | None:
+    for found, value in families.scan(reader, key + QUEUE):
+        return Queue(keys.unpack_id(found[-keys.ID_BYTES :]), value[_QUEUE.size :].decode(), *_QUEUE.unpack_from(value))
+    return None
+
+
+def _put_queue(writer: Writer, key: bytes, queue: Queue) -> None:
+    row = _QUEUE.pack(*queue[2:]) + queue.name.encode()
+    writer.put(writer.tables.families, key + QUEUE + keys.pack_id(queue.id), row)
+
+
+def enqueue(writer: Writer, key: bytes, queue: Queue, value: bytes, arrival: int) -> None:
+    digest, before = keys.digest_key((value,)), queue.last_digest or keys.digest_key((value_at(writer, key),))
+    length, size_bytes = queue.length + 1, queue.size_bytes + len(value)
+    change = queue.last_change if digest == before else arrival
+    _put_queue(writer, key, Queue(queue.id, queue.name, length, size_bytes, change, digest))
+    writer.put(writer.tables.families, key_of(PAGE, queue.id, arrival), value)
+
+
+def has_only_duplicates(reader: Reads, key: bytes, queue: Queue, round_number: int) -> bool:
+    """Whether the queue merely repeats the signal's value. For a flow that loops, each repeat is an event."""
+    return not round_number and keys.pack_id(queue.last_change) <= _arrival_at(reader, key)
+
+
+def _arrival_at(reader: Reads, key: bytes) -> bytes:
+    return reader.get(reader.tables.families, key + ARRIVAL) or b""
+
+
+def advance(writer: Writer, key: bytes) -> None:
+    """Forgets a signal's value. The oldest queued value takes its place, and keeps its own ARRIVAL."""
+    if (queue := queue_at(writer, key)) is None:
+        forget(writer, [key])
+        return
+    table, receiver = writer.tables.families, receiver_at(writer, key)
+    assert receiver is not None, "only a signal with a receiver gets a queue"
+    page, value = next(families.scan(writer, key_of(PAGE, queue.id)))
+    writer.read_bytes += len(value)
+    writer.delete_many(table, [page, key + QUEUE + keys.pack_id(queue.id)])
+    forget(writer, [key])
+    put(writer, key, value, keys.unpack_id(page[-keys.ID_BYTES :]), receiver)
+    if queue.length > 1:
+        _put_queue(writer, key, queue._replace(length=queue.length - 1, size_bytes=queue.size_bytes - len(value)))
+
+
+def put(writer: Writer, key: bytes, value: bytes, arrival: int, receiver: Receiver) -> None:
+    table = writer.tables.families
+    writer.put(table, key, value)
+    writer.put(table, key + ARRIVAL, keys.pack_id(arrival))
+    writer.put(table, key + RECEIVER, receiver.pack())
+
+
 def forget(writer: Writer, signal_keys: Iterable[bytes]) -> None:
+    """Forgets the signals with their queues."""
     for own in signal_keys:
         for key in _with_copy(writer, own):
             for suffix in (b"", ARRIVAL, RECEIVER):
                 writer.delete(writer.tables.families, key + suffix)
+        discard_queues(writer, detach_queues(writer, own))
+
+
+def detach_queues(writer: Writer, prefix: bytes) -> list[bytes]:
+    """Deletes the QUEUE rows with this prefix, but not their values, and returns their keys."""
+    found = [*filter(_is_queue, families.scan_keys(writer, prefix))]
+    for key in found:
+        writer.delete(writer.tables.families, key)
+    return found
+
+
+def discard_queues(writer: Writer, deleted: Iterable[bytes]) -> None:
+    """Call with the keys of the SIGNAL rows that were deleted. Later commands delete the values of their queues."""
+    for key in filter(_is_queue, deleted):
+        writer.put(writer.tables.families, families.TO_DISCARD + key[-keys.ID_BYTES :], b"")
+
+
+def _is_queue(key: bytes) -> bool:
+    return key.startswith(SIGNAL) and key.startswith(QUEUE, _KEY_BYTES)
+
+
+def queued_keys(reader: Reads, key: bytes) -> Iterable[bytes]:
+    """Returns the keys of a signal's queued values, oldest first."""
+    queue = queue_at(reader, key)
+    return families.scan_keys(reader, key_of(PAGE, queue.id)) if queue else ()
 
 
 def readdress(writer: Writer, own: bytes, payload_digest: bytes) -> None:
@@ -146,8 +239,7 @@ def first(reader: Reads, family: Family, names: Sequence[str]) -> Seen | None:
     Signals that earlier releases wrote may have no ARRIVAL row, and then rank by `names`.
     """
     came = [seen for name in names if (seen := find(reader, family.job, family, name))]
-    table = reader.tables.families
-    return min(came, key=lambda seen: (seen.is_shared, reader.get(table, seen.key + ARRIVAL) or b""), default=None)
+    return min(came, key=lambda seen: (seen.is_shared, _arrival_at(reader, seen.key)), default=None)
 
 
 def _first_digest(reader: Reads, job: int) -> bytes:

@@ -8,6 +8,8 @@ A replay that continues can first forget the end of the journal, and so begin at
 store/executions/journal_cuts.py finds that end, and replay_choices.py the replays that need the operator's choice.
 """
 
+from collections.abc import Iterable
+
 from raftsched.internal.v1.command_pb2 import ReplayDeadLetters
 from raftsched.internal.v1.journal_pb2 import StoredJournal
 from raftsched.model import levels
@@ -68,9 +70,8 @@ def on_replayed(
             afresh = True
         if is_chosen and not how.from_entry and (afresh or journal.payload_digest != digest):
             returned = replay_choices.received(writer, journal)
-            signal_rows.forget(
-                writer, replay_choices.forgotten_signals(writer, journal, execution_row, returned).values()
-            )
+            forgotten = replay_choices.forgotten_signals(writer, journal, execution_row, returned)
+            _forget_signals(context, journal, execution_row, forgotten.values())
         if not afresh:
             _continue_journal(context, journal, replay, digest)
         elif context.level >= levels.DETAILED_JOURNALS:
@@ -110,7 +111,23 @@ def forget_from(context: ApplyContext, execution: int, execution_row: bytes, fro
         for stored in cut.forgotten:
             if stored.entry.signal:
                 writer.delete(context.tables.families, signal_rows.received_key(family, stored.entry.signal))
-    signal_rows.forget(writer, cut.signals.values())
+    _forget_signals(context, journal, execution_row, cut.signals.values())
+
+
+def _forget_signals(context: ApplyContext, journal: StoredJournal, execution_row: bytes, own: Iterable[bytes]) -> None:
+    """Queued values move up, unless they were sent for another payload, or are duplicates of the forgotten one."""
+    writer = context.writer
+    for key in own:
+        queue, receiver = signal_rows.queue_at(writer, key), signal_rows.receiver_at(writer, key)
+        if (
+            queue
+            and receiver
+            and receiver.payload_digest == replay_choices.next_digest(writer, journal, execution_row)
+            and not signal_rows.has_only_duplicates(writer, key, queue, journal.round)
+        ):
+            signal_rows.advance(writer, key)
+        else:
+            signal_rows.forget(writer, [key])
 
 
 def before_payload_change(context: ApplyContext, job_row: bytes) -> None:
@@ -187,3 +204,4 @@ def _leave_family(context: ApplyContext, family: Family, replay: int) -> None:
         parents.keep(context, Family(replay, family.job, replay, family.depth))
         context.writer.put(context.tables.families, new + key.removeprefix(old), value)
         context.writer.read_bytes += len(value)
+    signal_rows.detach_queues(context.writer, old)

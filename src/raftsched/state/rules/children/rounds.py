@@ -4,7 +4,8 @@ The handler's call only stages the payload, and makes a wait. The round begins w
 snooze. So no call of the old round can come later, and a run that dies in between merely repeats the old round.
 
 The old family and journal are given to an execution that does not exist, and are removed like those of any removed
-execution. The new ones get the round's id. They take over the cleanups, and the signals that no wait has returned.
+execution. The new ones get the round's id. They take over the cleanups, the signals that no wait has returned, and
+the queued values of the others.
 """
 
 from raftsched.internal.v1.journal_pb2 import StoredJournal
@@ -98,15 +99,17 @@ def _with_payload(context: ApplyContext, execution_key: bytes, execution_row: by
 
 
 def _pass_signals(context: ApplyContext, family: Family, journal: StoredJournal, execution_row: bytes) -> None:
-    """Forgets the signals that the old round has consumed, and lets the others count for the new payload."""
-    writer, table = context.writer, context.tables.families
-    consumed = {name for name, is_sent_again in signal_rows.received(writer, family).items() if not is_sent_again}
+    """Replaces the signals that the old round has consumed by their next values, which count for the new payload."""
+    writer, table, received = context.writer, context.tables.families, signal_rows.received(context.writer, family)
     own, next_own = (families.key_of(families.SIGNAL, family.job, owner) for owner in (family.id, journal.id))
     for name, key, _ in list(replay_choices.signals_of(writer, family.execution, execution_row)):
-        if name in consumed:
-            signal_rows.forget(writer, [key])
-        else:
-            signal_rows.readdress(writer, key, journal.payload_digest)
+        if repeat := received.get(name):
+            # That repeat came before all queued values.
+            writer.put(table, key + signal_rows.ARRIVAL, repeat)
+        elif name in received:
+            signal_rows.advance(writer, key)
+        signal_rows.readdress(writer, key, journal.payload_digest)
     for key, value in list(families.scan(writer, own)):
         writer.put(table, next_own + key.removeprefix(own), value)
         writer.read_bytes += len(value)
+    signal_rows.detach_queues(writer, own)

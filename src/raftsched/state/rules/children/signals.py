@@ -4,6 +4,9 @@ A signal is sent to one run, whose replays see it too. The signals of a one-off'
 they can arrive before it fires. Each execution of a recurring job has its own, in its family. So does
 each triggered run of a one-off. store/executions/signal_rows.py has the rows.
 
+A name holds one value in each round. A `distinct` signal whose name is taken joins the name's *queue*, from which each
+round that has consumed the name takes the next value (rounds.py). So a name with a queue is always taken.
+
 A handler that is not strict may rely on one signal for all runs of a one-off. So the job keeps a copy of a triggered
 run's signal, if it has none of that name. Such a handler sees the job's signals that were sent for an equal payload.
 """
@@ -22,7 +25,7 @@ from raftsched.store import keys, rows
 from raftsched.store.executions import families, journals, signal_rows, trees
 from raftsched.store.executions.families import Family, Wait
 from raftsched.store.executions.replays import keeps_payload, latest_replay
-from raftsched.store.executions.signal_rows import Receiver
+from raftsched.store.executions.signal_rows import Queue, Receiver, Seen
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.dependency_rows import is_recurring
 from raftsched.store.jobs.retired_replays import keeps_dead_letters
@@ -60,10 +63,20 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
     )
     seen = signal_rows.find(writer, job, family, command.signal)
     if seen and not (seen.is_shared and _can_run(context, job, job_row, execution)):
-        if (command.distinct and context.level >= levels.ROUNDS) or signal_rows.value_at(writer, seen.key) != value:
+        may_queue = (
+            context.level >= levels.ROUNDS
+            and (execution_row is not None or not execution)
+            and _can_run(context, job, job_row, execution)
+            and signal_rows.receiver_at(writer, seen.key) == _receiver(context, job, execution, execution_row)
+        )
+        if command.distinct and may_queue:
+            _enqueue(context, seen, value)
+            return Signalled(job, existed=False)
+        if signal_rows.value_at(writer, seen.key) != value:
             run = {"execution_id": str(execution)} if is_triggered else {}
             raise SignalConflict(field="signal", signal=command.signal, **run)
-        _keep_for_next_round(context, execution, command.signal)
+        if may_queue:
+            _keep_for_next_round(context, execution, seen, value)
         return Signalled(job, existed=True)
     if not _can_run(context, job, job_row, execution):
         subject = "execution" if command.execution else "job"
@@ -74,35 +87,51 @@ def apply_signal_job(context: ApplyContext, command: command_pb2.SignalJob) -> S
 
     if family:
         parents.keep(context, family)
-    digest = execution_row and journals.payload_digest(writer, execution, execution_row)
-    if (
-        execution_row
-        and context.level >= levels.CHOSEN_REPLAYS
-        and _awaits_jobs_payload(context, execution, execution_row)
-    ):
-        digest = None
-    receiver = Receiver(is_triggered, digest or signal_rows.job_digest(writer, job))
-    _put(context, key, value, receiver)
+    receiver = _receiver(context, job, execution, execution_row)
+    signal_rows.put(writer, key, value, context.token, receiver)
     of_job = signal_rows.signal_key(job, 0, command.signal)
     if is_triggered and not (signal_rows.exists(writer, of_job) or signal_rows.is_full(writer, of_job)):
-        _put(context, of_job, value, receiver)
+        signal_rows.put(writer, of_job, value, context.token, receiver)
     waits = families.wait_key(family) if family and recurs else families.key_of(families.WAIT, job)
     for key in list(families.scan_keys(writer, waits)):
         families.recheck_later(writer, keys.unpack_id(key[-keys.ID_BYTES :]))
     return Signalled(job, existed=False)
 
 
-def _keep_for_next_round(context: ApplyContext, execution: int, name: str) -> None:
-    """A signal that is sent again after a wait has returned it is a new event for a flow that continues as new."""
-    family = families.of_execution(context.writer, execution) if context.level >= levels.ROUNDS else None
-    if family and signal_rows.exists(context.writer, key := signal_rows.received_key(family, name)):
-        context.writer.put(context.tables.families, key, signal_rows.SENT_AGAIN)
+def _enqueue(context: ApplyContext, seen: Seen, value: bytes) -> None:
+    queue = signal_rows.queue_at(context.writer, seen.key) or Queue(context.token, seen.name)
+    most, most_bytes = limits.QUEUED_SIGNALS_MAX, limits.QUEUED_SIGNALS_MAX_BYTES
+    if queue.length >= most or queue.size_bytes + len(value) > most_bytes:
+        problem = f"at most {most:,} values or {most_bytes:,} bytes can wait for one name"
+        raise InvalidField(f"{problem}; send it again when the flow has caught up", field="signal", limit=str(most))
+    signal_rows.enqueue(context.writer, seen.key, queue, value, context.token)
 
 
-def _awaits_jobs_payload(context: ApplyContext, execution: int, execution_row: bytes) -> bool:
-    """Whether the execution is a dead letter whose replay gets the job's payload, for which a signal is then meant."""
-    is_dead = execution_row[rows.EXECUTION_STATUS] == ExecutionState.DEAD_LETTER
-    return is_dead and not keeps_payload(context.writer, execution, execution_row)
+def _keep_for_next_round(context: ApplyContext, execution: int, seen: Seen, value: bytes) -> None:
+    """A signal that is sent again after a wait has returned it is a new event for a flow that continues as new.
+
+    Repeats in a row count as one.
+    """
+    writer, family = context.writer, families.of_execution(context.writer, execution)
+    if not (family and signal_rows.exists(writer, key := signal_rows.received_key(family, seen.name))):
+        return
+    if queue := signal_rows.queue_at(writer, seen.key):
+        if queue.last_digest != keys.digest_key((value,)):
+            _enqueue(context, seen, value)
+    elif not writer.get(context.tables.families, key):
+        writer.put(context.tables.families, key, keys.pack_id(context.token))
+
+
+def _receiver(context: ApplyContext, job: int, execution: int, execution_row: bytes | None) -> Receiver:
+    """A signal to a dead letter is meant for the payload that its replay gets."""
+    writer, is_triggered = context.writer, signal_rows.is_triggered(context.writer, execution)
+    if execution_row is None or (
+        context.level >= levels.CHOSEN_REPLAYS
+        and execution_row[rows.EXECUTION_STATUS] == ExecutionState.DEAD_LETTER
+        and not keeps_payload(writer, execution, execution_row)
+    ):
+        return Receiver(is_triggered, signal_rows.job_digest(writer, job))
+    return Receiver(is_triggered, journals.payload_digest(writer, execution, execution_row))
 
 
 def _refuse_if_removed(context: ApplyContext, kind: bytes, number: int) -> None:
@@ -125,13 +154,6 @@ def _current_run(context: ApplyContext, job: int, job_row: bytes) -> tuple[int, 
         problem = "is required while several triggered runs are unfinished: signal one of these executions"
         raise InvalidField(problem, field="execution_id")
     return runs[0]
-
-
-def _put(context: ApplyContext, key: bytes, value: bytes, receiver: Receiver) -> None:
-    writer, table = context.writer, context.tables.families
-    writer.put(table, key, value)
-    writer.put(table, key + signal_rows.ARRIVAL, keys.pack_id(context.token))
-    writer.put(table, key + signal_rows.RECEIVER, receiver.pack())
 
 
 def refuse_repeat(run: Run, wait: Wait) -> None:

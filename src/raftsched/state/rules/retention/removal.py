@@ -20,7 +20,7 @@ from raftsched.state.rules.retention import kept_children
 from raftsched.store import arrays, keys, rows
 from raftsched.store.checksums.layout import ABOVE_ALL_KEYS
 from raftsched.store.cursors import ids_with_rows
-from raftsched.store.executions import families, shared_attempts
+from raftsched.store.executions import families, shared_attempts, signal_rows
 from raftsched.store.executions.batch import ExecutionBatch
 from raftsched.store.jobs import job_table, movable_payloads, retirement_flags, standing_rows
 from raftsched.store.jobs import names as job_names
@@ -105,9 +105,8 @@ def remove_closed_jobs(
     movable_payloads.delete_of_queues(context.writer, packed_jobs)
     traces.forget(context, trace_rows.OF_JOB, packed_jobs)
     if context.writer.has_rows(context.tables.families):
-        _remove_prefixed(
-            context, context.tables.families, [families.SIGNAL + key + keys.pack_id(0) for key in packed_jobs]
-        )
+        prefixes = [families.SIGNAL + key + keys.pack_id(0) for key in packed_jobs]
+        signal_rows.discard_queues(context.writer, _remove_prefixed(context, context.tables.families, prefixes))
     if context.writer.has_rows(context.tables.backfills):
         for packed_job in packed_jobs:
             if backfills.forget_some(context, packed_job, BACKFILLS_AT_ONCE) == BACKFILLS_AT_ONCE:
@@ -148,8 +147,8 @@ def forget_cancelling(context: ApplyContext, packed_job: bytes) -> None:
         context.cancelling.discard(packed_job)
 
 
-def _remove_prefixed(context: ApplyContext, table: lmdb._Database, prefixes: Sequence[bytes]) -> None:
-    """Removes the rows with these ascending prefixes of one length from a sparse table, with few seeks."""
+def _remove_prefixed(context: ApplyContext, table: lmdb._Database, prefixes: Sequence[bytes]) -> list[bytes]:
+    """Removes the rows with these ascending prefixes of one length from a sparse table, and returns their keys."""
     found: list[bytes] = []
     cursor, at = context.writer.cursor(table), 0
     while at < len(prefixes) and cursor.set_range(prefixes[at]):
@@ -159,3 +158,4 @@ def _remove_prefixed(context: ApplyContext, table: lmdb._Database, prefixes: Seq
             key = cursor.key() if cursor.next() else ABOVE_ALL_KEYS
     if found:
         context.writer.delete_many(table, found)
+    return found

@@ -148,3 +148,33 @@ def test_a_strict_handler_may_poll_for_a_signal_that_it_has_got_but_not_wait_aga
     assert (parent.check(signal="ok", strict=True), warning(parent)) == (WAIT_OUTCOME_DONE, "")
     node.refused(InvalidField, parent.wait(signal="ok", repeat=1, strict=True))
     assert parent.check(signal="ok", repeat=1, strict=True, timeout_ms=0) == WAIT_OUTCOME_DONE
+
+
+def queued(node: Node) -> int:
+    return len([*families.scan_keys(node.machine.view(), families.PAGE)])
+
+
+def test_a_queue_is_limited_and_goes_with_a_new_payload(node: Node) -> None:
+    (job,) = node.create()
+    signal = command_pb2.SignalJob(job=job, signal="s", value=bytes(limits.SIGNAL_MAX_BYTES - 1), distinct=True)
+    most = limits.QUEUED_SIGNALS_MAX_BYTES // limits.SIGNAL_MAX_BYTES
+    for _ in range(1 + most):
+        assert node.do(signal) == Signalled(job, existed=False)
+    node.refused(InvalidField, signal)
+    assert queued(node) == most
+    node.do(update(node, job, payload=b"999"))
+    assert 0 < queued(node) < most, "one command deletes only some of the values"
+    assert node.do(command_pb2.SignalJob(job=job, signal="s")) == Signalled(job, existed=False)
+    assert remains.check(node.machine, deletes=True) == {}
+
+
+@pytest.mark.parametrize("deletes", [False, True])
+@pytest.mark.parametrize("every_ms", [0, 1_000])
+def test_queued_values_go_with_their_job_or_execution(node: Node, every_ms: int, deletes: bool) -> None:
+    parent = Parent(node, every_ms=every_ms)
+    for value in (b"1", b"2", b"2"):
+        node.do(command_pb2.SignalJob(execution=parent.id, signal="s", value=value, distinct=True))
+    node.fail(parent.token, [parent.id], permanent=True)
+    node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_id(parent.id), afresh=True))
+    assert queued(node) == 2
+    assert remains.check(node.machine, deletes=deletes) == {}
