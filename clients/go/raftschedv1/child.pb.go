@@ -1346,8 +1346,9 @@ type SignalJobRequest struct {
 	Encoding ResultEncoding `protobuf:"varint,6,opt,name=encoding,proto3,enum=raftsched.v1.ResultEncoding" json:"encoding,omitempty"`
 	// Keeps a late copy of the call from signalling a later run, or the next job of that name.
 	RequestId *string `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
-	// Makes the call an event of its own: if the name is taken, it fails with SIGNAL_CONFLICT even for an equal value,
-	// and the error then has the metadata `equal`. A repeat with the same request_id still succeeds.
+	// Makes the call an event of its own: if the name is taken, the value is queued for a later round of the flow, even if
+	// it is equal. Up to 100,000 values or 64 MiB wait for one name. Nothing is queued for a run that has ended, or
+	// behind a signal that was sent for another payload.
 	Distinct      bool `protobuf:"varint,8,opt,name=distinct,proto3" json:"distinct,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1990,7 +1991,8 @@ type GetJournalRequest struct {
 	Start uint32 `protobuf:"varint,6,opt,name=start,proto3" json:"start,omitempty"`
 	// Lists what the execution has stored and not used yet, instead of its journal. A CLEANUP entry has the `handler` and
 	// the `queue` of a cleanup that has not started, also from an earlier round, and its payload as `value`. A WAIT entry
-	// has the `signal`, `value` and `encoding` of one of `signals` that has come, and that no wait has returned.
+	// has the `signal`, `value` and `encoding` of one of `signals` that has come, and that no wait has returned; or of
+	// one of its first 1,000 queued values.
 	Unused bool `protobuf:"varint,7,opt,name=unused,proto3" json:"unused,omitempty"`
 	// With `unused`: up to 100 names.
 	Signals       []string `protobuf:"bytes,8,rep,name=signals,proto3" json:"signals,omitempty"`

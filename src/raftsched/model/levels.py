@@ -58,7 +58,7 @@ FAILED_TRIES = 9  # The failed try of a step counts as a failure, and its succes
 REMEMBERED_TICKS = 9  # A job runs no tick that a predecessor has run, or whose execution retention may have removed.
 PAYLOAD_BOUNDARIES = 9  # A job stores which of its executions were created before its payload last changed.
 CLEANUPS = 9  # A cancelled execution winds down, and then starts the jobs that its handler has named.
-ROUNDS = 9  # A flow can continue with a new payload and an empty journal, and a journal's bytes have a limit.
+ROUNDS = 9  # A flow can continue with a new payload, an empty journal and queued signals. A journal has a size limit.
 UNCLAIMED_STEPS = 9  # A step's completion can stand for the claim of the next step.
 STOP_REASONS = 9  # A stopping handler's row says why its lease has ended.
 
