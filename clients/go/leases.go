@@ -332,8 +332,6 @@ func (s *session) onCancel(st *stream, message *pb.CancelExecution) {
 			l.awaited = message.AwaitsStop
 			s.noteFailure(l, ErrRunTimeout)
 		}
-	case message.Reason == pb.CancelReason_CANCEL_REASON_LEASE_LOST && l.heldStop() != nil:
-		// A cancel ends a flow's lease, so the node answers a later Started message with this reason.
 	default:
 		cause := ErrLeaseLost
 		if message.Reason == pb.CancelReason_CANCEL_REASON_REPLACED {

@@ -157,9 +157,6 @@ export class Leases {
       return false;
     }
     if (question) return true;
-    // A cancel ends a flow's lease, so the node answers a later Started message with LEASE_LOST (rule J21).
-    if (reason === CancelReason.LEASE_LOST && lease.isCancelled && lease.batch.states.hasCleanup(lease.index))
-      return true;
     lease.isCancelled ||= requested;
     if (awaitsStop && !requested) this.#awaitStop(lease);
     if (requested) this.post({ kind: "stop", serial: lease.serial, reason: "CANCELLED" });

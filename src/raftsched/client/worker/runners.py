@@ -326,9 +326,7 @@ class RunnerPool:
         """Stops the handler of this execution. Returns False if it is not running or was already stopped."""
         for runner in self._runners:
             if runner.current is not None and runner.block is block and runner.index == index:
-                # A cancel ends a flow's lease, so the node answers a later Started report with LEASE_LOST.
-                is_known = reason is StopReason.LEASE_LOST and runner.current.finishes_steps
-                return not is_known and self._stop(runner, runner.current, reason)
+                return self._stop(runner, runner.current, reason)
         return False
 
     def announce_drain(self) -> None:
