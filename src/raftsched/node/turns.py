@@ -41,8 +41,10 @@ class Turns:
                 ended.set()
         else:
             iterate()
-        is_long = time.thread_time() - began_cpu_s > LONG_FROM_S
-        self._long_s = self._long_s[1], (time.monotonic() - began_s) * is_long
+        took_s = time.monotonic() - began_s
+        # Reading the CPU time takes a system call.
+        is_long = took_s > LONG_FROM_S and time.thread_time() - began_cpu_s > LONG_FROM_S
+        self._long_s = self._long_s[1], took_s * is_long
 
     def run_loop(self) -> None:
         """Waits until the event loop has caught up, for at most as long as the long iterations took."""

@@ -184,13 +184,15 @@ def read_codecs(txn: lmdb.Transaction[bytes], tables: Tables) -> dict[Table, Row
     return dict(zip(tables.in_order, coverage.codecs_at(position, TABLE_NAMES), strict=True))
 
 
-def open_cursor(txn: lmdb.Transaction[bytes], tables: Tables, table: Table, codec: RowCodec) -> Any:
+def open_cursor(
+    txn: lmdb.Transaction[bytes], tables: Tables, table: Table, codec: RowCodec, *, outlasts_writes: bool = False
+) -> Any:
     """Returns a cursor that is wrapped as far as its table needs: a CheckedCursor if any row has a checksum."""
     cursor, may_be_large = txn.cursor(table), table in tables.with_large_values
     if not codec.end:
         return large_values.LargeValueCursor(cursor) if may_be_large else cursor
     # `extras` has the payloads of queued occurrences, which are often passed over.
-    is_large = (may_be_large or table is tables.extras) and txn.stat(table)["overflow_pages"] > 0
+    is_large = (may_be_large or table is tables.extras) and (outlasts_writes or txn.stat(table)["overflow_pages"] > 0)
     return CheckedCursor(cursor, codec, is_large)
 
 
@@ -402,6 +404,8 @@ class Store:
         self.written: defaultdict[Table, list[bytes]] = defaultdict(list)
         # What the writer's searches have found, by table.
         self.known_keys: defaultdict[Table, KnownKeys] = defaultdict(KnownKeys)
+        # The write transaction's cursors for single lookups, by table. Opening one costs more than a lookup.
+        self.lookup_cursors: dict[Table, Any] = {}
         # A scan adds itself while it holds `between_commits`, so that it learns of every commit after its own.
         self.scans: set[OpenScan] = set()
         self.between_commits = threading.Lock()
@@ -450,6 +454,7 @@ class Store:
 
     def forget_codecs(self) -> None:
         vars(self).pop("codecs", None)
+        self.lookup_cursors.clear()
         self.shared.pop(RowCodec, None)
 
     def put(self, table: Table, key: bytes, value: bytes) -> None:
@@ -467,6 +472,7 @@ class Store:
         self.write_deferred()
         if self._write is not None:
             began_s = time.monotonic()
+            self.lookup_cursors.clear()
             try:
                 with self.between_commits:
                     for scan in self.scans.copy():

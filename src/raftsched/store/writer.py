@@ -84,14 +84,21 @@ class Writer:
         self._store.preempt()
 
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None:
-        if table in self._with_large_values:
-            return self.cursor(table).get(key)
         txn, codec = self._store.write, self._store.codecs[table]
+        if table in self._with_large_values:
+            return self._lookup_cursor(txn, table).get(key)
         if (stored := txn.get(key, None, table)) is not None:
             return codec.decode(key, stored)
         if codec.end and not (known := self._known_keys[table]).lacks(key, written := self._written.get(table, ())):
-            known.note_gap(open_cursor(txn, self.tables, table, codec).gap_around(key), written)
+            known.note_gap(self._lookup_cursor(txn, table).gap_around(key), written)
         return None
+
+    def _lookup_cursor(self, txn: lmdb.Transaction[bytes], table: lmdb._Database) -> CheckedCursor:
+        cursors = self._store.lookup_cursors
+        if table not in cursors:
+            cursors[table] = open_cursor(txn, self.tables, table, self._store.codecs[table], outlasts_writes=True)
+        found: CheckedCursor = cursors[table]
+        return found
 
     def get_part(self, table: lmdb._Database, key: bytes, start: int, stop: int) -> bytes | None:
         return large_values.of(self.cursor(table)).get_part(key, start, stop)

@@ -220,7 +220,8 @@ def _complete_command(
     validate.check_id(token, "token")
     if step := request.step if request.HasField("step") else None:
         validate.check_id(step.execution_id, "step.execution_id")
-        check_error(step.error)
+        if step.HasField("error"):
+            check_error(step.error)
     return make(namespace=namespace, key=key, token=token, result=result, step=step)
 
 

@@ -49,11 +49,15 @@ class Start(NamedTuple):
 
 def put_start(writer: Writer, start: Start) -> None:
     writer.put(writer.tables.meta, META_START, id_columns.pack_ids(start))
+    writer.shared.pop(Start, None)
 
 
 def start_of(reader: Reads) -> Start | None:
-    value = reader.get(reader.tables.meta, META_START)
-    return Start(*keys.unpack_pair(value)) if value else None
+    if Start not in reader.shared:
+        value = reader.get(reader.tables.meta, META_START)
+        reader.shared[Start] = Start(*keys.unpack_pair(value)) if value else None
+    found: Start | None = reader.shared[Start]
+    return found
 
 
 def covers(reader: Reads, token: int) -> bool:

@@ -124,7 +124,8 @@ def complete(context: ApplyContext, command: CompleteKey) -> Done | NextStepClai
         return None
     if stored.token != command.token:
         raise KeyNotOwned(key=command.key)
-    check_error(call.error)
+    if call.HasField("error"):
+        check_error(call.error)
     entry = stored.entry
     is_failure = call.HasField("error") and not call.result_lost
     if entry.outcome != JOURNAL_OUTCOME_PENDING or (is_failure and call.repeat < entry.repeat):
@@ -163,10 +164,12 @@ def _is_handled_at_once(context: ApplyContext, run: Run, failed: StoredJournalEn
 
 def _unclaimed_entry(context: ApplyContext, run: Run, name: str) -> StoredJournalEntry:
     """Returns the entry that a claim would have appended."""
-    entry = JournalEntry(type=JOURNAL_ENTRY_TYPE_STEP, name=name, outcome=JOURNAL_OUTCOME_PENDING)
+    stored = StoredJournalEntry(token=run.token, has_own_key=True)
+    entry = stored.entry
+    entry.type, entry.name, entry.outcome = JOURNAL_ENTRY_TYPE_STEP, name, JOURNAL_OUTCOME_PENDING
     # The clock may have been set back since.
     entry.start_time.FromMilliseconds(min(run.journal.unclaimed_ms, context.now_ms))
-    return StoredJournalEntry(entry=entry, token=run.token, has_own_key=True)
+    return stored
 
 
 def _give_outcome(context: ApplyContext, run: Run, entry: JournalEntry, command: CompleteKey) -> None:
