@@ -29,7 +29,7 @@ def rows_beyond(cursor: lmdb.Cursor[bytes], key: bytes, *, backwards: bool = Fal
 
 def keys_with_prefix(cursor: lmdb.Cursor[bytes], prefix: bytes, start: bytes = b"") -> Iterator[bytes]:
     """Yields the keys with this prefix, from the key `start` on, with the cursor at each. It reads no value."""
-    if cursor.set_range(start or prefix):
+    if cursor.set_range(start or prefix) and cursor.key().startswith(prefix):
         for key in cursor.iternext(values=False):
             if not key.startswith(prefix):
                 return

@@ -84,24 +84,25 @@ class Writer:
         self._store.preempt()
 
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None:
-        txn, codec = self._store.write, self._store.codecs[table]
         if table in self._with_large_values:
-            return self._lookup_cursor(txn, table).get(key)
+            return self._lookup_cursor(table).get(key)
+        txn, codec = self._store.write, self._store.codecs[table]
         if (stored := txn.get(key, None, table)) is not None:
             return codec.decode(key, stored)
         if codec.end and not (known := self._known_keys[table]).lacks(key, written := self._written.get(table, ())):
-            known.note_gap(self._lookup_cursor(txn, table).gap_around(key), written)
+            known.note_gap(self._lookup_cursor(table).gap_around(key), written)
         return None
 
-    def _lookup_cursor(self, txn: lmdb.Transaction[bytes], table: lmdb._Database) -> CheckedCursor:
-        cursors = self._store.lookup_cursors
+    def _lookup_cursor(self, table: lmdb._Database) -> CheckedCursor:
+        """Returns a cursor that the next lookup moves, so the caller must not keep it."""
+        txn, cursors = self._store.write, self._store.lookup_cursors
         if table not in cursors:
             cursors[table] = open_cursor(txn, self.tables, table, self._store.codecs[table], outlasts_writes=True)
         found: CheckedCursor = cursors[table]
         return found
 
     def get_part(self, table: lmdb._Database, key: bytes, start: int, stop: int) -> bytes | None:
-        return large_values.of(self.cursor(table)).get_part(key, start, stop)
+        return large_values.of(self._lookup_cursor(table)).get_part(key, start, stop)
 
     def get_starts(self, table: lmdb._Database, wanted: Iterable[bytes], size_bytes: int) -> list[bytes | None]:
         """Returns the first bytes of each value, with None for a missing key."""
@@ -148,7 +149,7 @@ class Writer:
         """Whether any key has this prefix. The result is cached, so the prefix must be a constant."""
         known, written = self._known_keys[table], self._written.get(table, ())
         if (found := known.has_prefix(prefix, written)) is None:
-            cursor = self.cursor(table) if prefix else self._store.write.cursor(table)
+            cursor = self._lookup_cursor(table) if prefix else self._store.write.cursor(table)
             found = cursor.set_range(prefix) and (not prefix or cursor.key().startswith(prefix))
             known.note_prefix(prefix, written, is_used=found)
         return found
@@ -247,7 +248,7 @@ class Writer:
         """Deletes a row, and returns whether it existed."""
         if self._known_keys[table].lacks(key, self._written.get(table, ())):
             return False
-        deleted = self.cursor(table).set_key(key) and self._store.write.delete(key, db=table)
+        deleted = self._lookup_cursor(table).set_key(key) and self._store.write.delete(key, db=table)
         if deleted:
             self._hash.update(self._tags[table] + b"-" + key)
             self._written[table].append(key)
