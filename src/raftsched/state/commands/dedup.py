@@ -21,6 +21,7 @@ The keys of steps go to the execution's journal instead (rules/children/steps.py
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import lru_cache
+from itertools import compress
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
@@ -50,8 +51,9 @@ _EXTENSION_MS = limits.DAY_MS
 class _Changes:
     """Evaluates a batch of claims and completions in memory. Each request sees the effects of the earlier ones.
 
-    `row_keys` has the storage key of each request, completions first. `stored` has the rows from before the batch, and
-    `changed` the rows that have yet to be written. `started` has the tokens of the claimed starts, by execution.
+    `row_keys` has the storage key of each request, completions first. That of a step's completion is empty, because
+    the journal takes it. `stored` has the rows from before the batch, and `changed` the rows that have yet to be
+    written. `started` has the tokens of the claimed starts, by execution.
     """
 
     def __init__(
@@ -66,8 +68,11 @@ class _Changes:
             claimants = {claim.execution for claim in claims if not claim.read_only}
             tokens = _tokens(context, claimants) if claimants else {}
         self._tokens = tokens
-        self.row_keys = dedup_rows.places_of(context.writer, [*completions, *claims])
-        self.stored = dedup_rows.read(context.writer, self.row_keys)
+        has_row = [not one.HasField("step") or one.HasField("put") for one in completions]
+        places = dedup_rows.places_of(context.writer, [*compress(completions, has_row), *claims])
+        self.stored = dedup_rows.read(context.writer, places) if places else {}
+        rest = iter(places)
+        self.row_keys = [*(next(rest) if one else b"" for one in has_row), *rest]
         self.changed: dict[bytes, DedupRow] = {}
         context.effects.named_keys += completions, claims
         self.started: dict[int, int] = {}
@@ -129,6 +134,9 @@ class _Changes:
             return self._put(command, row_key)
         if steps.SEPARATOR in command.key and (completed := steps.complete(self._context, command)):
             return completed
+        if not row_key:
+            (row_key,) = dedup_rows.places_of(self._context.writer, [command])
+            self.stored |= dedup_rows.read(self._context.writer, [row_key])
         found = self.changed.get(row_key) or self.stored.get(row_key)
         if found is None or found.token != command.token or not _is_in_force(self._context, found):
             raise KeyNotOwned(key=command.key)

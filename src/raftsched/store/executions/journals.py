@@ -19,7 +19,7 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import ids_with_rows
 from raftsched.store.environment import Reads
-from raftsched.store.executions.families import JOURNAL, JOURNAL_OF, key_of, scan
+from raftsched.store.executions.families import JOURNAL, JOURNAL_OF, key_of, scan, scan_keys
 from raftsched.store.files import large_values
 from raftsched.store.jobs import movable_payloads, payloads
 from raftsched.store.writer import Writer
@@ -170,8 +170,8 @@ def page(reader: Reads, journal: int, positions: range, max_bytes: int) -> list[
 def unhandled(reader: Reads, journal: int, token: int | None = None) -> list[StoredJournalEntry]:
     """Returns the unhandled failures: those that the run under this lease has got, or all."""
     prefix = key_of(JOURNAL, journal) + UNHANDLED
-    found = scan(reader, prefix if token is None else key_of(prefix, token))
-    return [get(reader, journal, keys.unpack_small_id(key[len(prefix) + keys.ID_BYTES :])) for key, _ in found]
+    found = scan_keys(reader, prefix if token is None else key_of(prefix, token))
+    return [get(reader, journal, keys.unpack_small_id(key[len(prefix) + keys.ID_BYTES :])) for key in found]
 
 
 def append(writer: Writer, journal: StoredJournal, identity: bytes, stored: StoredJournalEntry) -> None:

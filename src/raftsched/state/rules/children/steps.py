@@ -252,7 +252,8 @@ def _step_of(context: ApplyContext, command: ClaimKey | CompleteKey, execution: 
         return None
     if (execution_row := context.executions.get(keys.pack_id(execution))) is None:
         return None
-    job, time_ms = (rows.number_at(execution_row, part) for part in (rows.EXECUTION_JOB, rows.EXECUTION_SCHEDULED_FOR))
+    job = rows.number_at(execution_row, rows.EXECUTION_JOB)
+    time_ms = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR)
     namespace = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).message.namespace
     owner, _, name = command.key.partition(SEPARATOR)
     return (name, execution_row) if (owner, command.namespace) == (f"{job}@{time_ms}", namespace) else None
