@@ -48,6 +48,8 @@ BULK_BYTES = 1_000_000
 MAX_CALLS = 2
 # A call in flight delays queued requests for at most this long, because its node may hang while the others work.
 MAX_WAIT_S = 0.25
+# After a bulk call of dedup keys, the next call waits at most this long for the handlers that have just been answered.
+GATHER_S = 0.002
 # After a node turns out to lack the bulk call, requests are sent singly for this long. It may be upgraded meanwhile.
 SINGLY_S = 60.0
 
@@ -176,8 +178,7 @@ class _Coalescer(ABC):
             queued.deadline_s, queued.waiter = deadline_s, loop.create_future()
             self._waiting.append(queued)
             self._probe = limit if limit is not None and limit.is_one_round else None
-            if len(self._waiting) == 1:
-                self._send_soon()
+            self._on_queued()
             await queued.waiter
             if queued.response is not None:
                 return cast("Response", queued.response)
@@ -207,6 +208,10 @@ class _Coalescer(ABC):
         for task in self._messages:
             task.cancel()
 
+    def _on_queued(self) -> None:
+        if len(self._waiting) == 1:
+            self._send_soon()
+
     def _send_soon(self) -> None:
         """Schedules `_send` for the next event loop iteration, so that more requests can join.
 
@@ -225,9 +230,9 @@ class _Coalescer(ABC):
                 self._messages[task] = together
                 task.add_done_callback(self._messages.pop)
 
-    def _begin(self) -> object:
+    def _begin(self, longest_s: float | None = None) -> object:
         call = object()
-        self._in_flight[call] = asyncio.get_running_loop().call_later(MAX_WAIT_S, self._end, call)
+        self._in_flight[call] = asyncio.get_running_loop().call_later(longest_s or MAX_WAIT_S, self._end, call)
         return call
 
     def _end(self, call: object) -> None:
@@ -339,7 +344,24 @@ class CreateCoalescer(_Coalescer):
 
 
 class KeyCoalescer(_Coalescer):
-    """Coalesces the Claim and Complete requests of dedup keys into BulkChangeKeys."""
+    """Coalesces the Claim and Complete requests of dedup keys into BulkChangeKeys.
+
+    A handler with short steps makes its next request right after a response. If the queue left at that moment, the
+    handlers would split into two groups that take turns, and each step would take two calls' time. So the coalescer
+    *gathers* after a bulk call: it acts as if that were still in flight, until as many requests have queued again.
+    """
+
+    # The entry in `_in_flight` that stands for the gathering, and the length of the queue at which it ends.
+    _gathering: tuple[object, int] = None, 0
+
+    async def _send_bulk(self, together: Bulk, call: object) -> None:
+        await super()._send_bulk(together, call)
+        self._gathering = self._begin(GATHER_S), len(self._waiting) + len(together)
+
+    def _on_queued(self) -> None:
+        super()._on_queued()
+        if len(self._waiting) == self._gathering[1]:
+            self._end(self._gathering[0])
 
     def _capacity(self) -> int:
         # The result is the number of queued requests that may be sent now. It is 0 while a call is in flight, unless

@@ -3,11 +3,13 @@
 import asyncio
 from collections.abc import Callable
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
 
 import grpc
 import pytest
 
+from raftsched.api.executions.dedup_service import DedupService
 from raftsched.client import (
     Client,
     ClientClosed,
@@ -22,8 +24,9 @@ from raftsched.client import (
 from raftsched.client.calls import coalescing
 from raftsched.client.transport import failover
 from raftsched.v1 import job_pb2
+from tests.unit.api.support import running_api
 from tests.unit.client.scripted_jobs import JobsNode, create_error, hang, last, refusal
-from tests.waiting import DEADLINE_S, EXPIRING_S, advance_loop_clock
+from tests.waiting import DEADLINE_S, EXPIRING_S, advance_loop_clock, eventually
 
 pytestmark = pytest.mark.usefixtures("_send_streams")
 
@@ -287,3 +290,29 @@ async def test_a_node_that_hangs_costs_one_attempt(monkeypatch: pytest.MonkeyPat
         jobs = await create(client, "a", "b")
         assert not any(isinstance(job, RaftschedError) for job in jobs)
         assert [names_of(request) for request in node.requests] == [["a", "b"]] * 2
+
+
+async def test_callers_that_keep_asking_for_keys_stay_in_one_call(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(coalescing, "GATHER_S", DEADLINE_S)
+    monkeypatch.setattr(coalescing, "MAX_WAIT_S", DEADLINE_S)
+    sizes, serve, arrived, release = [], DedupService.BulkChangeKeys, asyncio.Event(), asyncio.Event()
+
+    async def counted(self: DedupService, request: Any, context: Any) -> Any:
+        sizes.append(len(request.claims))
+        arrived.set()
+        await release.wait()
+        return await serve(self, request, context)
+
+    async def ask(times: int) -> None:
+        for _ in range(times):
+            assert await client.get_key("absent") is None
+
+    monkeypatch.setattr(DedupService, "BulkChangeKeys", counted)
+    async with running_api(tmp_path) as api, Client([api.address]) as client:
+        early = asyncio.gather(ask(4), ask(4), ask(4))
+        await arrived.wait()
+        late = asyncio.gather(ask(3), ask(3))
+        await eventually(lambda: len(client._keys._waiting) == 2)
+        release.set()
+        await asyncio.gather(early, late)
+    assert sizes == [3, 5, 5, 5]
