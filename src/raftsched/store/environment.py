@@ -404,8 +404,6 @@ class Store:
         self.written: defaultdict[Table, list[bytes]] = defaultdict(list)
         # What the writer's searches have found, by table.
         self.known_keys: defaultdict[Table, KnownKeys] = defaultdict(KnownKeys)
-        # The write transaction's cursors for single lookups, by table. Opening one costs more than a lookup.
-        self.lookup_cursors: dict[Table, Any] = {}
         # A scan adds itself while it holds `between_commits`, so that it learns of every commit after its own.
         self.scans: set[OpenScan] = set()
         self.between_commits = threading.Lock()
@@ -454,7 +452,6 @@ class Store:
 
     def forget_codecs(self) -> None:
         vars(self).pop("codecs", None)
-        self.lookup_cursors.clear()
         self.shared.pop(RowCodec, None)
 
     def put(self, table: Table, key: bytes, value: bytes) -> None:
@@ -472,7 +469,6 @@ class Store:
         self.write_deferred()
         if self._write is not None:
             began_s = time.monotonic()
-            self.lookup_cursors.clear()
             try:
                 with self.between_commits:
                     for scan in self.scans.copy():

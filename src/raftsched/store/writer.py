@@ -17,6 +17,7 @@ import xxhash
 from raftsched.model.errors import ImpossibleState
 from raftsched.store.checksums import coverage
 from raftsched.store.checksums.cursor import CheckedCursor
+from raftsched.store.checksums.layout import RowCodec
 from raftsched.store.environment import TABLE_NAMES, Store, Tables, View, open_cursor
 from raftsched.store.files import large_values
 from raftsched.store.meta.meta_keys import META_CHECKSUMS, META_STATE
@@ -56,6 +57,8 @@ class Writer:
         self._written = store.written
         self._known_keys = store.known_keys
         self._with_large_values = store.tables.with_large_values
+        # Each table's cursor for single lookups, with its transaction and codec. Opening one costs more than a lookup.
+        self._lookup_cursors: dict[lmdb._Database, tuple[lmdb.Transaction[bytes], RowCodec, CheckedCursor]] = {}
         # The running hash of the writes since the last `take_digest`.
         self._hash: Hash = xxhash.xxh3_128()
         # The rows written or deleted so far in the current log entry; the machine resets it. Commands stop their work
@@ -95,11 +98,12 @@ class Writer:
 
     def _lookup_cursor(self, table: lmdb._Database) -> CheckedCursor:
         """Returns a cursor that the next lookup moves, so the caller must not keep it."""
-        txn, cursors = self._store.write, self._store.lookup_cursors
-        if table not in cursors:
-            cursors[table] = open_cursor(txn, self.tables, table, self._store.codecs[table], outlasts_writes=True)
-        found: CheckedCursor = cursors[table]
-        return found
+        txn, codec = self._store.write, self._store.codecs[table]
+        kept = self._lookup_cursors.get(table)
+        if kept is None or kept[0] is not txn or kept[1] is not codec:
+            cursor = open_cursor(txn, self.tables, table, codec, outlasts_writes=True)
+            kept = self._lookup_cursors[table] = txn, codec, cursor
+        return kept[2]
 
     def get_part(self, table: lmdb._Database, key: bytes, start: int, stop: int) -> bytes | None:
         return large_values.of(self._lookup_cursor(table)).get_part(key, start, stop)
