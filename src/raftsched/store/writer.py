@@ -103,6 +103,8 @@ class Writer:
         if kept is None or kept[0] is not txn or kept[1] is not codec:
             cursor = open_cursor(txn, self.tables, table, codec, outlasts_writes=True)
             kept = self._lookup_cursors[table] = txn, codec, cursor
+            # A cursor holds a copy of its last row, which may be deleted by then.
+            self.defer(self._lookup_cursors.clear)
         return kept[2]
 
     def get_part(self, table: lmdb._Database, key: bytes, start: int, stop: int) -> bytes | None:
