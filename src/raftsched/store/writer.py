@@ -108,7 +108,8 @@ class Writer:
         return kept[2]
 
     def get_part(self, table: lmdb._Database, key: bytes, start: int, stop: int) -> bytes | None:
-        return large_values.of(self._lookup_cursor(table)).get_part(key, start, stop)
+        cursor = cast("lmdb.Cursor[bytes]", self._lookup_cursor(table))
+        return large_values.of(cursor).get_part(key, start, stop)
 
     def get_starts(self, table: lmdb._Database, wanted: Iterable[bytes], size_bytes: int) -> list[bytes | None]:
         """Returns the first bytes of each value, with None for a missing key."""
