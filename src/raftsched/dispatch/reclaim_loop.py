@@ -3,14 +3,17 @@
 Each Reclaim is one *slice*. The expiry index says when something is due for removal, and the loop proposes only then.
 
 On a busy node, a command waits for a whole round, and one slice for each round would fall behind. So the loop proposes
-several at once, in proportion to the executions that have fired meanwhile. While the node is overloaded, it goes back
-to one, until it is YIELD_MS behind.
+several at once, in proportion to the executions that have fired meanwhile.
+
+Retention *yields* to a burst: it proposes nothing, until it is YIELD_MS behind. A burst begins when the node is
+overloaded, and lasts while firing is behind, because a node that drains quickly is overloaded only now and then.
 
 Reclaim never removes unresolved dead letters, so the loop also logs a warning when they exceed their quota. It runs on
 the core thread.
 """
 
 import logging
+import math
 from typing import Protocol
 
 from raftsched.dispatch.ports import MachineViews, Submit
@@ -18,6 +21,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.retention import RetentionSettings
 from raftsched.raft.ports import Clock
 from raftsched.state.results import Reclaimed, Result
+from raftsched.store.keys import SHARDS
 from raftsched.store.meta.meta_rows import StateRow
 
 logger = logging.getLogger(__name__)
@@ -38,6 +42,8 @@ MOST_LAG_MS = 30_000
 # slices at once. Slices that mostly count for `max_executions` take far longer, so only a single one follows them.
 EXAMINED_PER_FIRED, MOST_SLICES = 2, 16
 YIELD_MS = 300_000
+# A burst lasts while some job has been due for this long.
+BURST_LATE_MS = 1_000
 # Removals are logged at most this often.
 LOG_EVERY_S = 60.0
 # The pause after the loop has found that no Reclaim is due.
@@ -66,8 +72,11 @@ class ReclaimLoop:
         self._results: list[Result] = []
         # The cluster's count of executions when the latest slices were proposed.
         self._fired = 0
-        # How far behind the latest slices have left retention; None unless they were full of executions.
-        self._lag_ms: int | None = None
+        # Whether the latest slices were full of executions.
+        self._were_full = False
+        # The monotonic time up to which retention is known to have removed what has expired.
+        self._kept_up_s = -math.inf
+        self._is_in_burst = False
         # The monotonic time at which the current pause ends.
         self._not_before_s = 0.0
         # The current pause after a slice that has left something due.
@@ -91,10 +100,15 @@ class ReclaimLoop:
         if now_s < self._not_before_s:
             return self._not_before_s - now_s
         # The wall clock is used if it is later, because the replicated clock stands still while the cluster is idle.
-        if not self._machine.reclaim_is_due(self._settings, max(self._clock.wall_ms(), self._machine.now_ms)):
-            self._not_before_s = now_s + IDLE_WAIT_S
+        now_ms = max(self._clock.wall_ms(), self._machine.now_ms)
+        if not self._machine.reclaim_is_due(self._settings, now_ms):
+            self._kept_up_s, self._not_before_s, self._is_in_burst = now_s, now_s + IDLE_WAIT_S, False
             return IDLE_WAIT_S
-        self._in_flight, self._fired = self._count_slices(is_overloaded), self._machine.counters.executions
+        self._is_in_burst = is_overloaded or (self._is_in_burst and self._is_firing_behind(now_ms))
+        if self._is_in_burst and (left_s := self._kept_up_s + YIELD_MS / 1000 - now_s) > 0:
+            self._not_before_s = now_s + min(left_s, IDLE_WAIT_S)
+            return min(left_s, IDLE_WAIT_S)
+        self._in_flight, self._fired = self._count_slices(), self._machine.counters.executions
         reclaim = command_pb2.Reclaim(
             limit=LIMIT,
             age_ms=self._settings.age_ms,
@@ -108,8 +122,12 @@ class ReclaimLoop:
             self._submit(command_pb2.Command(reclaim=reclaim), LIMIT, self._on_result)
         return None
 
-    def _count_slices(self, is_overloaded: bool) -> int:
-        if self._lag_ms is None or (is_overloaded and self._lag_ms < YIELD_MS):
+    def _is_firing_behind(self, now_ms: int) -> bool:
+        due_ms = self._machine.next_due_ms(range(SHARDS))
+        return due_ms is not None and due_ms <= now_ms - BURST_LATE_MS
+
+    def _count_slices(self) -> int:
+        if not self._were_full:
             return 1
         fired = max(0, self._machine.counters.executions - self._fired)
         return min(1 + EXAMINED_PER_FIRED * fired // LIMIT, MOST_SLICES)
@@ -122,12 +140,14 @@ class ReclaimLoop:
             self._not_before_s = self._clock.monotonic() + self._wait_s(results)
 
     def _wait_s(self, results: list[Result]) -> float:
-        applied, result, self._lag_ms = [one for one in results if isinstance(one, Reclaimed)], results[-1], None
+        applied, result, self._were_full = [one for one in results if isinstance(one, Reclaimed)], results[-1], False
         self._unlogged_rows += sum(one.removed for one in applied)
         if not isinstance(result, Reclaimed):
             return FAILED_WAIT_S
-        if not result.done and sum(one.examined for one in applied) > MANY_REMOVED * len(applied):
-            self._lag_ms = result.lag_ms
+        self._were_full = not result.done and sum(one.examined for one in applied) > MANY_REMOVED * len(applied)
+        # The lag is that of executions. It says nothing about slices that other rows have filled, such as keys.
+        if result.done or self._were_full:
+            self._kept_up_s = self._clock.monotonic() - (result.lag_ms or 0) / 1000
         if result.removed > MANY_REMOVED or (result.lag_ms or 0) > MOST_LAG_MS:
             self._removing_wait_s = max(self._removing_wait_s / 2, LEAST_WAIT_S)
         else:

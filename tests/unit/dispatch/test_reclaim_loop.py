@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from raftsched.dispatch.reclaim_loop import (
+    BURST_LATE_MS,
     FAILED_WAIT_S,
     IDLE_WAIT_S,
     LIMIT,
@@ -105,6 +106,42 @@ def test_removal_yields_to_an_overload_for_five_minutes_and_then_catches_up() ->
     bench = Bench()
     assert max(lags_s(bench, 600, is_overloaded=True)) == pytest.approx(YIELD_MS / 1_000, abs=1)
     assert lags_s(bench, 300)[-1] < 2 * IDLE_WAIT_S
+
+
+def caught_up() -> Bench:
+    bench = Bench()
+    bench.resolve(1, done=True, lag_ms=0)
+    bench.submitted.commands.clear()
+    return bench
+
+
+def seconds_until_a_slice(bench: Bench, *, overloaded_for_s: float) -> float:
+    began_s = bench.clock.now_s
+    while wait_s := bench.loop.poll(bench.clock.now_s, is_overloaded=bench.clock.now_s < began_s + overloaded_for_s):
+        bench.clock.now_s += wait_s
+    assert bench.submitted.waiting
+    return bench.clock.now_s - began_s
+
+
+@pytest.mark.parametrize(
+    ("overloaded_for_s", "is_firing_behind", "expected_s"),
+    [(0, True, 0), (60, False, 60), (60, True, YIELD_MS / 1_000), (3_600, False, YIELD_MS / 1_000)],
+)
+def test_nothing_is_proposed_during_a_burst(overloaded_for_s: float, is_firing_behind: bool, expected_s: float) -> None:
+    bench = caught_up()
+    bench.machine.due_ms = bench.clock.wall_ms() - BURST_LATE_MS if is_firing_behind else None
+    assert seconds_until_a_slice(bench, overloaded_for_s=overloaded_for_s) == pytest.approx(expected_s, abs=IDLE_WAIT_S)
+
+
+def test_a_new_leader_learns_the_lag_before_it_yields() -> None:
+    assert seconds_until_a_slice(Bench(), overloaded_for_s=3_600) == 0
+
+
+def test_expired_keys_are_removed_in_a_burst_that_never_ends() -> None:
+    bench = caught_up()
+    seconds_until_a_slice(bench, overloaded_for_s=3_600)
+    bench.submitted.resolve(Reclaimed(LIMIT, done=False, lag_ms=0))
+    assert seconds_until_a_slice(bench, overloaded_for_s=3_600) <= REMOVING_WAIT_S
 
 
 def test_slices_that_are_busy_with_other_checks_go_one_at_a_time() -> None:
