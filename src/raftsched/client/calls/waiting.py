@@ -43,7 +43,7 @@ class _Reads(Protocol):
     async def get(self, job_id: int | str, *, linearizable: bool = False) -> Job: ...
     async def get_execution(self, execution_id: int, *, linearizable: bool = False) -> Execution: ...
     async def _encoded_result(self, execution_id: int, *, linearizable: bool = False) -> bytes: ...
-    async def _outcome_now(self, job_id: int) -> AwaitedResult | None: ...
+    async def _outcome_now(self, id_of_job: int) -> AwaitedResult | None: ...
     async def _await_outcome(
         self, key: Key, began_s: float, deadline_s: float, on_wake: OnWake
     ) -> AwaitedResult | None: ...
@@ -85,10 +85,10 @@ class WaitCalls(ClientPart):
         """Waits like `wait_result`, and decodes the result like `get_value`."""
         return decoder_of(kind)(await wait_encoded_result(self, job, timeout))
 
-    async def _outcome_now(self, job_id: int) -> AwaitedResult | None:
+    async def _outcome_now(self, id_of_job: int) -> AwaitedResult | None:
         """Returns None for a job without an execution, and after a refusal, about which a plain read decides."""
         try:
-            request = build(WaitForResultsRequest, job_ids=[job_id])
+            request = build(WaitForResultsRequest, job_ids=[id_of_job])
             response = await self._call(lambda stubs: stubs.executions.WaitForResults, request)
         except RaftschedError as error:
             if error.retryable:
