@@ -26,6 +26,7 @@ from raftsched.client.messages.results import decoder_of, with_encoding
 from raftsched.client.transport import blocking, stand_in
 from raftsched.client.types.values import Execution, ExecutionState, Job, JobState, Triggered
 from raftsched.v1.execution_pb2 import AwaitedResult, WaitForResultsRequest, WaitForResultsResponse
+from raftsched.v1.job_pb2 import GetJobRequest
 
 # The poll interval is this fraction of the time waited so far. Short jobs return quickly, and long ones cost little.
 _PAUSE_FRACTION = 0.2
@@ -88,7 +89,7 @@ class WaitCalls(ClientPart):
     async def _outcome_now(self, id_of_job: int) -> AwaitedResult | None:
         """Returns None for a job without an execution, and after a refusal, about which a plain read decides."""
         try:
-            request = build(WaitForResultsRequest, job_ids=[id_of_job])
+            request = WaitForResultsRequest(job_ids=[build(GetJobRequest, id=id_of_job).id])
             response = await self._call(lambda stubs: stubs.executions.WaitForResults, request)
         except RaftschedError as error:
             if error.retryable:

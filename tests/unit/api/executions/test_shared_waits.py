@@ -10,7 +10,7 @@ import grpc
 import pytest
 
 from raftsched.api.executions.result_waits import ResultWaits
-from raftsched.client import Client, JobFailed, JobNotFound, JobSpec, Role, WaitTimeout, Worker
+from raftsched.client import Client, InvalidField, JobFailed, JobNotFound, JobSpec, Role, WaitTimeout, Worker
 from raftsched.client.calls import long_polls
 from raftsched.client.transport import failover
 from raftsched.v1.execution_pb2 import WaitForResultsRequest, WaitForResultsResponse
@@ -105,6 +105,12 @@ async def test_the_result_of_a_finished_job_takes_one_call_that_does_not_count_a
     monkeypatch.setattr("raftsched.api.executions.long_polls.MAX_WAITS", 0)
     monkeypatch.setattr(sdk, "get", None)
     assert await sdk.wait_result(job) == b""
+
+
+@pytest.mark.parametrize("bad", [0, -1, None, 1.5, 2**70, True])
+async def test_a_bad_id_is_refused_by_its_name(sdk: Client, bad: Any) -> None:
+    with pytest.raises(InvalidField, match=r"^id: "):
+        await sdk.wait_result(bad)
 
 
 async def test_a_timeout_describes_the_execution(api: Api, sdk: Client, monkeypatch) -> None:

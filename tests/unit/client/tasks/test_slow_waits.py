@@ -56,7 +56,7 @@ async def test_a_refused_question_leaves_the_wait_alone(
     sent = await report.asend()
     waiting = asyncio.create_task(sent.aresult(DEADLINE_S))
     (line,) = await eventually(lambda: lines(caplog), "the notice")
-    assert f"job {sent.job_id} is ACTIVE. The cluster did not say why: Not allowed." in line
+    assert f"job {sent.job_id} is unfinished. The cluster did not say why: Not allowed." in line
     await sent.acancel()
     with pytest.raises(JobFailed):
         await waiting
