@@ -167,7 +167,7 @@ class Operations:
 
 
 class Performing:
-    """Encloses an operation that has begun. It is no generator, because a wake enters one for each spawn and wait."""
+    """Encloses an operation that has begun."""
 
     __slots__ = ("_operation", "_operations", "_outside")
 

@@ -168,8 +168,6 @@ def _as_returned(result: bytes) -> Any:
 
 def reject_unevaluated(result: object, what: str) -> None:
     """Raises a permanent PlainFailure if the result is an awaitable or a generator."""
-    if not inspect.isawaitable(result) and (inspect.isgenerator(result) or inspect.isasyncgen(result)):
-        raise PlainFailure(f"{what} a generator, which never runs: return a list of its items", permanent=True)
     if inspect.isawaitable(result):
         if inspect.iscoroutine(result):
             result.close()
@@ -178,3 +176,5 @@ def reject_unevaluated(result: object, what: str) -> None:
             " A decorator around such a function needs functools.wraps",
             permanent=True,
         )
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise PlainFailure(f"{what} a generator, which never runs: return a list of its items", permanent=True)
