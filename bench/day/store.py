@@ -25,12 +25,15 @@ from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model import levels
 from raftsched.state.results import Fired, Leased, SessionOpened
 from raftsched.store import keys
+from raftsched.store.jobs.job_heads import JobHeads
+from raftsched.store.meta.meta_keys import META_REMOVED
 
 # The history's midnight drains in about this time, and so takes as long to expire.
 _DRAIN_S = 50
 _LEASE_SIZE = 4_000
 # Each scattered execution dirties a page. Larger commits would leave more free pages in the file than a node does.
 _EXECUTIONS_PER_COMMIT = 40_000
+_HEADS_PER_COMMIT = 1 << 19
 
 
 def _creates(bench: Bench, day: Day) -> Iterator[Command]:
@@ -38,6 +41,22 @@ def _creates(bench: Bench, day: Day) -> Iterator[Command]:
     for numbers, is_midnight, first_ms in day.timings():
         schedules = np.where(is_midnight, 1 + rng.integers(len(ZONES), size=len(numbers)), 0)
         yield templates.command(draw(rng, numbers, schedules, np.where(is_midnight, 0, first_ms)))
+
+
+def _give_past_runs(bench: Bench, day: Day) -> None:
+    """Makes each job look as if it had run one period before its first tick, and retention had removed that run.
+
+    A tick looks up the job's previous run, unless there has been none. Really running all jobs would take hours.
+    """
+    context, removed = bench.machine._context, max(day.period_s, day.age_s + 1) * day.rate
+    for first in range(1, day.jobs + 1, _HEADS_PER_COMMIT):
+        heads = JobHeads(context.writer, np.arange(first, min(first + _HEADS_PER_COMMIT, day.jobs + 1)))
+        first_s = (heads["scheduled_for_ms"] - day.created_ms) // 1_000
+        heads.records["last_execution"] = 1 + (first_s * day.rate + heads.ids % day.rate) % removed
+        heads.write()
+        bench.commit()
+    context.state.executions = removed
+    context.writer.put(context.tables.meta, META_REMOVED, keys.pack_id(removed))
 
 
 def _fire(bench: Bench, most: int) -> None:
@@ -84,9 +103,10 @@ def filled_store(day: Day, cache: Path) -> Path:
         with filling(store) as bench:
             bench.now_ms = day.created_ms
             create_columns(bench, _creates(bench, day), day.jobs)
+            _give_past_runs(bench, day)
             _make_history(bench, day)
 
-    return cached(cache / "_".join(map(str, (__version__, levels.HIGHEST, "day", *astuple(day)))), fill)
+    return cached(cache / "_".join(map(str, (__version__, levels.HIGHEST, "old_day", *astuple(day)))), fill)
 
 
 def filled_store_of(python: str, day: Day, cache: Path) -> Path:
