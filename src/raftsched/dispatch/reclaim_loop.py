@@ -5,8 +5,9 @@ Each Reclaim is one *slice*. The expiry index says when something is due for rem
 On a busy node, a command waits for a whole round, and one slice for each round would fall behind. So the loop proposes
 several at once, in proportion to the executions that have fired meanwhile.
 
-Retention *yields* to a burst: it proposes nothing, until it is YIELD_MS behind. A burst begins when the node is
-overloaded, and lasts while firing is behind, because a node that drains quickly is overloaded only now and then.
+Retention *yields* to a burst: it proposes nothing, until YIELD_MS have passed since it last left nothing due. Then it
+catches up completely before it yields again. A burst begins when the node is overloaded, and lasts while firing is
+behind, because a node that drains quickly is overloaded only now and then.
 
 Reclaim never removes unresolved dead letters, so the loop also logs a warning when they exceed their quota. It runs on
 the core thread.
@@ -74,7 +75,7 @@ class ReclaimLoop:
         self._fired = 0
         # Whether the latest slices were full of executions.
         self._were_full = False
-        # The monotonic time up to which retention is known to have removed what has expired.
+        # The monotonic time at which nothing was last due. A slice's lag is no substitute: it ignores keys.
         self._kept_up_s = -math.inf
         self._is_in_burst = False
         # The monotonic time at which the current pause ends.
@@ -145,9 +146,8 @@ class ReclaimLoop:
         if not isinstance(result, Reclaimed):
             return FAILED_WAIT_S
         self._were_full = not result.done and sum(one.examined for one in applied) > MANY_REMOVED * len(applied)
-        # The lag is that of executions. It says nothing about slices that other rows have filled, such as keys.
-        if result.done or self._were_full:
-            self._kept_up_s = self._clock.monotonic() - (result.lag_ms or 0) / 1000
+        if result.done:
+            self._kept_up_s, self._is_in_burst = self._clock.monotonic(), False
         if result.removed > MANY_REMOVED or (result.lag_ms or 0) > MOST_LAG_MS:
             self._removing_wait_s = max(self._removing_wait_s / 2, LEAST_WAIT_S)
         else:

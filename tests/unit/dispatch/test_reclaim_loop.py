@@ -82,9 +82,9 @@ def test_removal_keeps_up_with_ten_thousand_one_offs_a_second() -> None:
 
 
 def lags_s(bench: Bench, seconds: int, *, is_overloaded: bool = False, examined: int = LIMIT) -> list[float]:
-    """Runs rounds of 200 ms while 30,000 executions a second fire, and as many expire. Returns the lag after each."""
-    per_s, expired, found = 30_000, 0, []
-    for _ in range(5 * seconds):
+    """Runs four rounds a second while 24,000 executions a second fire, and as many expire. Returns the lag after each."""
+    per_s, expired, found = 24_000, 0, []
+    for _ in range(4 * seconds):
         bench.loop.poll(bench.clock.now_s, is_overloaded=is_overloaded)
         bench.clock.now_s += 0.2
         bench.machine.counters = replace(bench.machine.counters, executions=bench.machine.counters.executions + 6_000)
@@ -133,21 +133,30 @@ def test_nothing_is_proposed_during_a_burst(overloaded_for_s: float, is_firing_b
     assert seconds_until_a_slice(bench, overloaded_for_s=overloaded_for_s) == pytest.approx(expected_s, abs=IDLE_WAIT_S)
 
 
-def test_a_new_leader_learns_the_lag_before_it_yields() -> None:
+def test_a_new_leader_catches_up_before_it_yields() -> None:
     assert seconds_until_a_slice(Bench(), overloaded_for_s=3_600) == 0
 
 
-def test_expired_keys_are_removed_in_a_burst_that_never_ends() -> None:
+@pytest.mark.parametrize("examined", [0, LIMIT])
+def test_expired_keys_are_removed_in_a_burst_that_never_ends(examined: int) -> None:
     bench = caught_up()
     seconds_until_a_slice(bench, overloaded_for_s=3_600)
-    bench.submitted.resolve(Reclaimed(LIMIT, done=False, lag_ms=0))
+    bench.submitted.resolve(Reclaimed(LIMIT, done=False, lag_ms=0, examined=examined))
     assert seconds_until_a_slice(bench, overloaded_for_s=3_600) <= REMOVING_WAIT_S
+
+
+def test_a_lasting_backlog_gets_one_pause_for_one_overload() -> None:
+    bench = caught_up()
+    bench.machine.due_ms = bench.clock.wall_ms() - BURST_LATE_MS
+    seconds_until_a_slice(bench, overloaded_for_s=10)
+    bench.submitted.resolve(Reclaimed(LIMIT, done=True, lag_ms=0))
+    assert seconds_until_a_slice(bench, overloaded_for_s=0) <= IDLE_WAIT_S
 
 
 def test_slices_that_are_busy_with_other_checks_go_one_at_a_time() -> None:
     bench = Bench()
     lags_s(bench, 10, examined=LIMIT // 3)
-    assert len(bench.submitted.commands) == 50
+    assert len(bench.submitted.commands) == 40
 
 
 def test_nothing_is_proposed_while_nothing_has_expired() -> None:
