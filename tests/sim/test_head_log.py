@@ -21,7 +21,7 @@ SETTINGS = Settings(
 )
 
 
-def test_nodes_crash_between_the_merges_of_a_lap(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nodes_crash_between_the_slices_of_a_lap(monkeypatch: pytest.MonkeyPatch) -> None:
     crash, crashes = SimNode.crash, Counter[bool]()
 
     def counting(node: SimNode, *, loses_power: bool = False) -> None:
@@ -35,6 +35,6 @@ def test_nodes_crash_between_the_merges_of_a_lap(monkeypatch: pytest.MonkeyPatch
     assert crashes[True] > 0
 
 
-def test_a_sweep_that_merges_nothing_is_noticed() -> None:
-    with mock.patch.object(head_log, "_merge"), pytest.raises(Violation):
+def test_a_merge_that_writes_no_page_is_noticed() -> None:
+    with mock.patch.object(head_log, "_write_pages"), pytest.raises(Violation):
         simulate(1, settings=SETTINGS)

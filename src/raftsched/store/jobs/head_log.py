@@ -1,23 +1,24 @@
 """Writes the heads of scattered jobs behind: first to a log, and later to their pages, in order of id.
 
-    head_log: row's number u64 -> the sweep's position at the row's last write, and up to ROW_ENTRIES entries
+    head_log: row's number u64 -> the merge's position at the row's last write, and up to ROW_ENTRIES entries
         An entry is a job's id u64 and its head. All rows but the last are full, and a full row never changes.
-    meta: META_HEAD_LOG -> the numbers u64 of the first row and of the row being filled, steps u64, the sweep's position
+    meta: META_HEAD_LOG -> the numbers u64 of the first row and of the row being filled, steps u64, the merge's position
     position: lap u64, next job u64
 
 The jobs that are due together in a large store hardly share a page, so each head would cost a write of 4 KiB. Instead,
-a *sweep* goes round and round the logged jobs, and merges their newest heads into the pages. Each appended entry and
+a *merge* goes round and round the logged jobs, and copies their newest heads into the pages. Each appended entry and
 each deleted job is a *step* of it, and a lap takes one step for every JOBS_PER_STEP stored jobs. So a page is written
-once for about ten changes, and the log is about that many steps long, however long a burst lasts. No command or timer
-is needed, and replicas agree on every row.
+once for about ten changes, and the log has the entries of one lap and of up to two runs (head_index.py) more, however
+long a burst lasts. No command or timer is needed, and replicas agree on every row.
 
 Invariant: a job's head is its newest entry here, or else the one in its page. So once a job has an entry, every write
-of its head must come here. A row is deleted only when the sweep has gone a whole lap since its last write. The entries
+of its head must come here. A row is deleted only when the merge has gone a whole lap since its last write. The entries
 of a deleted job stay until then, and mean nothing, since no id is used twice.
 
 Only job_table.py and job_heads.py use this module.
 """
 
+import math
 import struct
 from collections.abc import Iterator
 from contextlib import nullcontext
@@ -42,7 +43,7 @@ FEWEST_JOBS = 1 << 20
 FEWEST_PAGES, DENSE_JOBS_PER_PAGE = 3, 2
 # A lower number would save writes, and cost memory: an entry takes 41 bytes there.
 JOBS_PER_STEP = 12
-# The sweep waits for this many steps, which then share the fixed cost of a merge.
+# The merge advances by this many steps at once, which share the fixed cost of a slice.
 STEPS_PER_MERGE = 2_048
 # Two rows fill an LMDB page.
 ROW_ENTRIES = 54
@@ -81,6 +82,7 @@ class HeadLog:
         # The runs that any commit's log still uses, by their rows. No row's number is used twice.
         self._known: WeakValueDictionary[range, Run] = reader.lasting.setdefault(Run, WeakValueDictionary())
         self._index_full_rows(reader)
+        # Never read: it only keeps the runs of the latest commit in `_known`.
         self._committed = self._full
         self._begin_tail((reader.get(reader.tables.head_log, keys.pack_id(self._last_row)) or b"")[_POSITION_BYTES:])
 
@@ -97,7 +99,7 @@ class HeadLog:
         """Splits the full rows into aligned powers of two, so that the logs of different commits have the same runs."""
         start = self._first_row
         while (left := self._last_row - start) > 0:
-            size = min(start & -start or MOST_RUN_ROWS, MOST_RUN_ROWS, 1 << left.bit_length() - 1)
+            size = math.gcd(start, MOST_RUN_ROWS, 1 << left.bit_length() - 1)
             yield range(start, start := start + size)
 
     def _run(self, reader: Reader, numbers: range) -> Run:
@@ -174,11 +176,11 @@ class HeadLog:
         writer.written_rows = written_rows + count
 
     def step(self, writer: Writer, steps: int) -> None:
-        """Advances the sweep. It may write any page."""
+        """Advances the merge. It may write any page."""
         written_rows, jobs = writer.written_rows, writer.entries(writer.tables.jobs)
         self._steps += steps
         if self._steps >= STEPS_PER_MERGE or not jobs:
-            self._sweep(writer, jobs)
+            self._merge_slice(writer, jobs)
             self._delete_merged_rows(writer)
             self._steps = 0
         state = _STATE.pack(self._first_row, self._last_row, self._steps, self._position.to_bytes(_POSITION_BYTES))
@@ -190,7 +192,7 @@ class HeadLog:
         """Until the next commit, views need this commit's runs, even if the writer has replaced them."""
         self._committed = self._full
 
-    def _sweep(self, writer: Writer, jobs: int) -> None:
+    def _merge_slice(self, writer: Writer, jobs: int) -> None:
         index, (lap, next_job) = self._index, divmod(self._position, _LAP)
         entries = sum(run.heads.jobs.size for run in index.runs)
         if jobs < FEWEST_JOBS:
@@ -200,11 +202,13 @@ class HeadLog:
         else:
             heads, has_more = index.starting_at(next_job, -(-entries * self._steps * JOBS_PER_STEP // jobs))
             self._position = lap * _LAP + (heads.jobs.item(-1) + 1 if has_more else _LAP)
-        _merge(writer, heads)
+        _write_pages(writer, heads)
 
     def _delete_merged_rows(self, writer: Writer) -> None:
-        end = self._first_row
-        for numbers in (*self._rows_of_runs(), *[range(self._last_row, self._last_row + 1)] * bool(self._tail)):
+        end, parts = self._first_row, [*self._rows_of_runs()]
+        if self._tail:
+            parts.append(range(self._last_row, self._last_row + 1))
+        for numbers in parts:
             [row] = _read_rows(writer, numbers[-1:])
             if int.from_bytes(row[:_POSITION_BYTES]) + _LAP > self._position:
                 break
@@ -218,13 +222,13 @@ class HeadLog:
             self._index_full_rows(writer)
 
 
-def _merge(writer: Writer, heads: Heads) -> None:
+def _write_pages(writer: Writer, heads: Heads) -> None:
     """Writes the heads of those jobs that still exist into their pages."""
     if heads.jobs.size:
         with writer.prefetching("job_heads", heads.jobs):
             pages = Pages(writer, heads.jobs)
         if False in (exists := pages.has_entry).tobytes():
-            _merge(writer, Heads(heads.jobs[exists], heads.entries[exists]))
+            _write_pages(writer, Heads(heads.jobs[exists], heads.entries[exists]))
         else:
             pages.write(writer, heads.entries)
 
