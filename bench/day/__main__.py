@@ -22,12 +22,14 @@ Output fields:
 * level, is_level_again: the stored executions while retention keeps up, and whether they have returned to that.
 * stored_by_second: the stored executions, by the time since the start.
 * sessions, sessions_lost, sessions_lapsed: as in bench.fleet.
+* restart_s: with one node, the time from its start after the run until it serves.
 * operations: how long each took, and whether its node caught up; or else its error.
 * phases: the following fields, for each part of the run. An operation's phase includes a rest after it.
 * late_s: the time from an ordinary tick that was due in the phase to its first start.
 * attempts_per_s: the handlers that ended. 2 % of the executions have two attempts.
 * cpu_s, written_mib, read_mib: each process's CPU time, the bytes of its write calls, and its reads from the disk.
 * node_mib, state_mib, log_mib: a node's highest private memory, and the final sizes of its store and its log on disk.
+* cached_mib: the least of a node's store that was in the page cache. Some machines evict it although memory is free.
 """
 
 import argparse
@@ -70,6 +72,7 @@ def parse() -> argparse.Namespace:
     )
     parser.add_argument("--keep", action="store_true", help="keep the run's data and logs, as after an error")
     parser.add_argument("--out", type=Path, help="the result file (build/bench/day.json, or day_SCENARIO.json)")
+    parser.add_argument("--append", action="store_true", help="add the result to that file, as one line")
     arguments = parser.parse_args()
     if arguments.scenario == "midnight" and arguments.rate is not None:
         parser.error("--rate is only for the scenarios operations and capacity; --scale sets the midnight's")
@@ -123,13 +126,12 @@ def main() -> int:
     print(f"The data and logs are in {directory}.", file=sys.stderr)
     with closing(Run(checkout, day, setup, directory)) as run:
         figures, has_passed = measure(run, store, arguments)
-    result = json.dumps(
-        {"benchmark": "day", **header, "scenario": arguments.scenario, **result_of(run, figures)}, indent=2
-    )
-    print(result)
+    result = {"benchmark": "day", **header, "scenario": arguments.scenario, **result_of(run, figures)}
+    print(json.dumps(result, indent=2))
     out = arguments.out or OUT / ("day.json" if arguments.scenario == "midnight" else f"day_{arguments.scenario}.json")
     out.parent.mkdir(parents=True, exist_ok=True)
-    out.write_text(result + "\n")
+    with out.open("a" if arguments.append else "w") as file:
+        print(json.dumps(result, indent=None if arguments.append else 2), file=file)
     if not arguments.keep:
         shutil.rmtree(directory)
     return int(not has_passed or figures["lost"] > 0)

@@ -5,12 +5,11 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from bench.day.run import Run
+from bench.day.run import STOP_DEADLINE_S, Run
 from raftsched.v1 import cluster_pb2
 
 # No job may start later than this.
 MOST_LATE_S = 60.0
-_STOP_DEADLINE_S = 60.0
 
 
 class Failed(Exception):
@@ -64,7 +63,7 @@ def verify(run: Run) -> dict[str, Any]:
 
 def restart(run: Run, *, is_emptied: bool = False) -> dict[str, Any]:
     node = run.cluster.nodes[number := _follower(run)]
-    node.terminate(_STOP_DEADLINE_S)
+    node.terminate(STOP_DEADLINE_S)
     if is_emptied:
         run.cluster.empty_data_dir(number)
     node.start()
@@ -83,7 +82,7 @@ def replace_node(run: Run) -> dict[str, Any]:
     _command(run, "cluster", "add", f"{new}={cluster.addresses[new]}")
     _wait_caught_up(run, new)
     _command(run, "cluster", "remove", str(old))
-    cluster.nodes[old].terminate(_STOP_DEADLINE_S)
+    cluster.nodes[old].terminate(STOP_DEADLINE_S)
     cluster.exclude(old)
     return {"caught_up": True}
 

@@ -20,7 +20,7 @@ from bench.fleet.point import GO_ENVIRONMENT
 from bench.fleet.scenarios import Checkout, session_faults
 from bench.midnight.load import HANDLERS, QUEUES
 from bench.support.fill import copy_store_to_nodes, write_identity
-from bench.support.measure import Reading, bytes_on_disk, environments, read_process
+from bench.support.measure import Reading, bytes_on_disk, cached_bytes, environments, read_process
 from bench.support.memory import MIB, private_bytes
 from raftsched.v1 import cluster_pb2
 from tests.cluster.clocks import Clock
@@ -30,7 +30,9 @@ from tests.cluster.processes import Process
 _SAMPLE_EVERY_S, _PRINT_EVERY_S = 1.0, 10.0
 # A status that lists 500 workers costs a busy node most of a tenth of a second.
 _SAMPLES_PER_STATUS = 5
-_START_DEADLINE_S = 300.0
+# Asking the page cache about a full-size store takes the kernel as long.
+_SAMPLES_PER_CACHE = 30
+_START_DEADLINE_S, STOP_DEADLINE_S = 300.0, 60.0
 # A tick counts as lost if it has not run when no other tick of the measured time has run for this long.
 _LOST_AFTER_S = 60.0
 
@@ -64,6 +66,8 @@ class Sample:
     memory_bytes: int
     # The stored executions in the latest status that a node has given.
     stored: int
+    # The least that the page cache held of any node's state file, when it was last asked.
+    cached_bytes: int
     # The size of the largest state file, and of the largest Raft log.
     state_bytes: int
     log_bytes: int
@@ -89,7 +93,7 @@ class Run:
         self.new_attempts = self._log.read_new()
         self._readings: dict[str, Reading] = {}
         self._totals: dict[str, Counter[str]] = {name: Counter() for name in ("cpu_s", "written_bytes", "read_bytes")}
-        self._stored = 0
+        self._stored = self._cached_bytes = 0
         self._printed: Sample | None = None
 
     def close(self) -> None:
@@ -142,8 +146,9 @@ class Run:
         ticks = self.day.ticks(max(end_ms for _, end_ms in spans.values()))
         lost = self._wait_for(ticks)
         status, faults = self.status(), session_faults(self.cluster.workers["workers"].log_path.read_text())
-        self.close()
         every = self._log.read_all()
+        restart_s = self._restart() if self.setup.nodes == 1 else None
+        self.close()
         starts = attempts.first_starts(every)
         is_midnight = starts["scheduled_ms"] == self.day.midnight_ms
         return {
@@ -153,10 +158,19 @@ class Run:
             "dead_letters": status.dead_letters if status else None,
             "sessions": len(status.workers) if status else None,
             **faults,
+            "restart_s": restart_s,
             "midnight_late_s": attempts.late_s(starts[is_midnight]),
             "phases": {name: self._figures(span, starts[~is_midnight]) for name, span in spans.items()},
             "stored_by_second": {str(one.at_ms // 1_000): one.stored for one in self.samples[::5]},
         }
+
+    def _restart(self) -> float:
+        """Stops the only node under its load, and returns the time from its start until it serves."""
+        (node := self.cluster.nodes[1]).terminate(STOP_DEADLINE_S)
+        began_s = time.monotonic()
+        node.start()
+        self.cluster.wait_serving(deadline_s=_START_DEADLINE_S)
+        return round(time.monotonic() - began_s, 1)
 
     def _wait_for(self, ticks: np.ndarray) -> int:
         """Returns the number of the ticks that do not succeed."""
@@ -184,6 +198,8 @@ class Run:
         (workers := cluster.workers["workers"]).require_alive()
         if len(self.samples) % _SAMPLES_PER_STATUS == 0 and (status := self.status()):
             self._stored = status.executions
+        if len(self.samples) % _SAMPLES_PER_CACHE == 0:
+            self._cached_bytes = min(cached_bytes(cluster.data_dir(number) / "state") for number in cluster.nodes)
         self._count(workers)
         for number, node in cluster.nodes.items():
             # Nodes are stopped only between samples, and are started again or excluded before the next.
@@ -198,7 +214,9 @@ class Run:
         self.new_attempts = self._log.read_new()
         totals = (dict(total) for total in self._totals.values())
         self.samples.append(
-            Sample(self.now_ms(), self._log.count, *totals, memory_bytes, self._stored, *sizes.values())
+            Sample(
+                self.now_ms(), self._log.count, *totals, memory_bytes, self._stored, self._cached_bytes, *sizes.values()
+            )
         )
         self._print()
 
@@ -250,5 +268,6 @@ class Run:
             "stored": {"first": within[0].stored, "most": max(one.stored for one in within), "last": within[-1].stored},
             "node_mib": round(max(one.memory_bytes for one in within) / MIB),
             "state_mib": round(within[-1].state_bytes / MIB),
+            "cached_mib": round(min(one.cached_bytes for one in within) / MIB),
             "log_mib": round(within[-1].log_bytes / MIB),
         }

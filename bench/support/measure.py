@@ -1,6 +1,7 @@
 """Measures the CPU time, disk use and LMDB commits of running processes from outside, without their cooperation."""
 
 import math
+import subprocess
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -68,6 +69,13 @@ def commits_of(environment: Path) -> int:
 
 def bytes_on_disk(environment: Path) -> int:
     return sum(path.stat().st_blocks * 512 for path in environment.iterdir() if path.is_file())
+
+
+def cached_bytes(environment: Path) -> int:
+    """Returns how much of an LMDB environment's file is in the page cache."""
+    return int(
+        subprocess.check_output(["fincore", "--bytes", "--noheadings", "--output=RES", environment / "data.mdb"])
+    )
 
 
 def take_snapshot(cluster: "Cluster") -> Snapshot:
