@@ -5,16 +5,15 @@ Each Reclaim is one *slice*. The expiry index says when something is due for rem
 On a busy node, a command waits for a whole round, and one slice for each round would fall behind. So the loop proposes
 several at once, in proportion to the executions that have fired meanwhile.
 
-Retention *yields* to a burst: it proposes nothing, until YIELD_MS have passed since it last left nothing due. Then it
-catches up completely before it yields again. A burst begins when the node is overloaded, and lasts while firing is
-behind, because a node that drains quickly is overloaded only now and then.
+Retention *yields* to a burst: it proposes only while something has been due for YIELD_MS, and catches up afterwards. A
+burst begins when the node is overloaded, and lasts while firing is behind, because a node that drains quickly is
+overloaded only now and then.
 
 Reclaim never removes unresolved dead letters, so the loop also logs a warning when they exceed their quota. It runs on
 the core thread.
 """
 
 import logging
-import math
 from typing import Protocol
 
 from raftsched.dispatch.ports import MachineViews, Submit
@@ -75,8 +74,6 @@ class ReclaimLoop:
         self._fired = 0
         # Whether the latest slices were full of executions.
         self._were_full = False
-        # The monotonic time at which nothing was last due. A slice's lag is no substitute: it ignores keys.
-        self._kept_up_s = -math.inf
         self._is_in_burst = False
         # The monotonic time at which the current pause ends.
         self._not_before_s = 0.0
@@ -102,13 +99,10 @@ class ReclaimLoop:
             return self._not_before_s - now_s
         # The wall clock is used if it is later, because the replicated clock stands still while the cluster is idle.
         now_ms = max(self._clock.wall_ms(), self._machine.now_ms)
-        if not self._machine.reclaim_is_due(self._settings, now_ms):
-            self._kept_up_s, self._not_before_s, self._is_in_burst = now_s, now_s + IDLE_WAIT_S, False
-            return IDLE_WAIT_S
         self._is_in_burst = is_overloaded or (self._is_in_burst and self._is_firing_behind(now_ms))
-        if self._is_in_burst and (left_s := self._kept_up_s + YIELD_MS / 1000 - now_s) > 0:
-            self._not_before_s = now_s + min(left_s, IDLE_WAIT_S)
-            return min(left_s, IDLE_WAIT_S)
+        if not self._machine.reclaim_is_due(self._settings, max(0, now_ms - YIELD_MS) if self._is_in_burst else now_ms):
+            self._not_before_s = now_s + IDLE_WAIT_S
+            return IDLE_WAIT_S
         self._in_flight, self._fired = self._count_slices(), self._machine.counters.executions
         reclaim = command_pb2.Reclaim(
             limit=LIMIT,
@@ -146,8 +140,6 @@ class ReclaimLoop:
         if not isinstance(result, Reclaimed):
             return FAILED_WAIT_S
         self._were_full = not result.done and sum(one.examined for one in applied) > MANY_REMOVED * len(applied)
-        if result.done:
-            self._kept_up_s, self._is_in_burst = self._clock.monotonic(), False
         if result.removed > MANY_REMOVED or (result.lag_ms or 0) > MOST_LAG_MS:
             self._removing_wait_s = max(self._removing_wait_s / 2, LEAST_WAIT_S)
         else:

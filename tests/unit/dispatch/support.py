@@ -126,6 +126,7 @@ class Views:
     calendars: dict[tuple[str, str], bytes] = field(default_factory=dict)
     jobs: int = 0
     reclaim_due: bool = False
+    reclaim_due_since_ms: int = 0
     sweep_due: bool = False
     interned_index: int = 0
 
@@ -138,8 +139,8 @@ class Views:
     def count_jobs(self) -> int:
         return self.jobs
 
-    def reclaim_is_due(self, _settings: RetentionSettings, _now_ms: int) -> bool:
-        return self.reclaim_due
+    def reclaim_is_due(self, _settings: RetentionSettings, now_ms: int) -> bool:
+        return self.reclaim_due and self.reclaim_due_since_ms <= now_ms
 
     def schedules_to_extend(self, _now_ms: int, limit: int) -> list[object]:
         return self.needs[:limit]

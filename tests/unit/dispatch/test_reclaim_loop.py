@@ -24,10 +24,17 @@ from tests.unit.dispatch.support import ManualClock, Submitted, Views
 SETTINGS = RetentionSettings(age_ms=5_000, executions=7, request_id_age_ms=9_000, dead_letter_quota=10)
 
 
+class RunningClock(ManualClock):
+    def wall_ms(self) -> int:
+        return round(1_000 * self.now_s)
+
+
 class Bench:
     def __init__(self) -> None:
-        self.machine, self.submitted, self.clock = Views(reclaim_due=True), Submitted(), ManualClock()
+        self.machine, self.submitted, self.clock = Views(reclaim_due=True), Submitted(), RunningClock()
         self.loop = ReclaimLoop(machine=self.machine, submit=self.submitted, clock=self.clock, settings=SETTINGS)
+        # The executions that `lags_s` has let expire, and that are not removed yet.
+        self.expired = 0
 
     def poll(self) -> float | None:
         return self.loop.poll(self.clock.now_s)
@@ -83,18 +90,20 @@ def test_removal_keeps_up_with_ten_thousand_one_offs_a_second() -> None:
 
 def lags_s(bench: Bench, seconds: int, *, is_overloaded: bool = False, examined: int = LIMIT) -> list[float]:
     """Runs four rounds a second while 24,000 executions a second fire, and as many expire. Returns the lag after each."""
-    per_s, expired, found = 24_000, 0, []
+    per_s, found = 24_000, []
     for _ in range(4 * seconds):
+        bench.machine.reclaim_due_since_ms = bench.clock.wall_ms() - 1_000 * bench.expired // per_s
         bench.loop.poll(bench.clock.now_s, is_overloaded=is_overloaded)
         bench.clock.now_s += 0.2
         bench.machine.counters = replace(bench.machine.counters, executions=bench.machine.counters.executions + 6_000)
-        expired += 6_000
+        bench.expired += 6_000
         assert len(bench.submitted.waiting) <= MOST_SLICES
         while bench.submitted.waiting:
-            expired -= (removed := min(expired, examined))
-            bench.submitted.resolve(Reclaimed(removed, not expired, 1_000 * expired // per_s, examined=removed))
+            bench.expired -= (removed := min(bench.expired, examined))
+            lag_ms = 1_000 * bench.expired // per_s
+            bench.submitted.resolve(Reclaimed(removed, not bench.expired, lag_ms, examined=removed))
         bench.clock.now_s += REMOVING_WAIT_S
-        found.append(expired / per_s)
+        found.append(bench.expired / per_s)
     return found
 
 
@@ -104,14 +113,16 @@ def test_removal_keeps_up_although_each_slice_waits_for_a_long_round() -> None:
 
 def test_removal_yields_to_an_overload_for_five_minutes_and_then_catches_up() -> None:
     bench = Bench()
-    assert max(lags_s(bench, 600, is_overloaded=True)) == pytest.approx(YIELD_MS / 1_000, abs=1)
+    # To catch up any sooner would take twice the work from the burst.
+    assert lags_s(bench, 600, is_overloaded=True)[-1_100:] == pytest.approx(
+        [YIELD_MS / 1_000] * 1_100, abs=IDLE_WAIT_S + 1
+    )
     assert lags_s(bench, 300)[-1] < 2 * IDLE_WAIT_S
 
 
-def caught_up() -> Bench:
+def due_from_now() -> Bench:
     bench = Bench()
-    bench.resolve(1, done=True, lag_ms=0)
-    bench.submitted.commands.clear()
+    bench.machine.reclaim_due_since_ms = bench.clock.wall_ms()
     return bench
 
 
@@ -128,29 +139,17 @@ def seconds_until_a_slice(bench: Bench, *, overloaded_for_s: float) -> float:
     [(0, True, 0), (60, False, 60), (60, True, YIELD_MS / 1_000), (3_600, False, YIELD_MS / 1_000)],
 )
 def test_nothing_is_proposed_during_a_burst(overloaded_for_s: float, is_firing_behind: bool, expected_s: float) -> None:
-    bench = caught_up()
+    bench = due_from_now()
     bench.machine.due_ms = bench.clock.wall_ms() - BURST_LATE_MS if is_firing_behind else None
     assert seconds_until_a_slice(bench, overloaded_for_s=overloaded_for_s) == pytest.approx(expected_s, abs=IDLE_WAIT_S)
 
 
-def test_a_new_leader_catches_up_before_it_yields() -> None:
-    assert seconds_until_a_slice(Bench(), overloaded_for_s=3_600) == 0
-
-
 @pytest.mark.parametrize("examined", [0, LIMIT])
 def test_expired_keys_are_removed_in_a_burst_that_never_ends(examined: int) -> None:
-    bench = caught_up()
+    bench = due_from_now()
     seconds_until_a_slice(bench, overloaded_for_s=3_600)
     bench.submitted.resolve(Reclaimed(LIMIT, done=False, lag_ms=0, examined=examined))
     assert seconds_until_a_slice(bench, overloaded_for_s=3_600) <= REMOVING_WAIT_S
-
-
-def test_a_lasting_backlog_gets_one_pause_for_one_overload() -> None:
-    bench = caught_up()
-    bench.machine.due_ms = bench.clock.wall_ms() - BURST_LATE_MS
-    seconds_until_a_slice(bench, overloaded_for_s=10)
-    bench.submitted.resolve(Reclaimed(LIMIT, done=True, lag_ms=0))
-    assert seconds_until_a_slice(bench, overloaded_for_s=0) <= IDLE_WAIT_S
 
 
 def test_slices_that_are_busy_with_other_checks_go_one_at_a_time() -> None:
