@@ -89,7 +89,7 @@ def test_removal_keeps_up_with_ten_thousand_one_offs_a_second() -> None:
 
 
 def lags_s(bench: Bench, seconds: int, *, is_overloaded: bool = False, examined: int = LIMIT) -> list[float]:
-    """Runs four rounds a second while 24,000 executions a second fire, and as many expire. Returns the lag after each."""
+    """Runs four rounds a second, in which 24,000 executions fire and as many expire. Returns the lag after each."""
     per_s, found = 24_000, []
     for _ in range(4 * seconds):
         bench.machine.reclaim_due_since_ms = bench.clock.wall_ms() - 1_000 * bench.expired // per_s
