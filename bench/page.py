@@ -12,7 +12,6 @@ import re
 import shutil
 import textwrap
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from itertools import groupby
 from operator import itemgetter
 from pathlib import Path
 from statistics import median
@@ -24,7 +23,7 @@ PAGES = (ROOT / "docs" / "benchmarks.md", ROOT / "README.md")
 _GENERATED = re.compile(r"^(<!-- generated: (\w+) -->\n).*?^(?=<!-- end -->)", re.MULTILINE | re.DOTALL)
 _SYSTEMS = ("raftsched", "asynq", "NATS JetStream")
 _OTHER_RUN = "†"
-_MIDNIGHT_TARGET_S, _DESIGN_JOBS = 60, 100_000_000
+_MIDNIGHT_TARGET_S = 60
 
 Json = Mapping[str, Any]
 BLOCKS: dict[str, Callable[[], str]] = {}
@@ -37,10 +36,6 @@ def block(function: Callable[[], str]) -> Callable[[], str]:
 
 def read(name: str) -> Any:
     return json.loads((RESULTS / name).read_text())
-
-
-def read_lines(name: str) -> list[Any]:
-    return [*map(json.loads, (RESULTS / name).read_text().splitlines())]
 
 
 def number(value: float) -> str:
@@ -206,7 +201,6 @@ def day() -> str:
         "stored executions at the end": lambda phase: number(phase["stored"]["last"]),
         "node memory": lambda phase: f"{number(phase['node_mib'])} MiB",
         "store on disk": lambda phase: f"{number(phase['state_mib'] / 1_024)} GiB",
-        "the least of it in the page cache": lambda phase: f"{number(phase['cached_mib'] / 1_024)} GiB",
         "bytes written per attempt": lambda phase: number(of_nodes(phase["written_bytes_per_attempt"])),
     }
     rows = [(title, *map(figure, phases)) for title, figure in figures.items()]
@@ -215,29 +209,10 @@ def day() -> str:
         f" The machine had {result['machine']['memory_gib']} GiB of memory. Retention kept executions for "
         f"{result['age_s'] // 60} minutes, which makes {result['level']:,}. The midnight's {result['due']:,} jobs "
         f"{drained}, and the stored executions {'returned' if result['is_level_again'] else 'did not return'} to their "
-        f"level.{ticks_note(result)} After a restart, the node served within {result['restart_s']} s."
+        f"level.{ticks_note(result)}"
     )
     load = f"{result['jobs']:,} registered jobs, {result['rate']:,} due each second, on {nodes(result['nodes'])}"
     return table("day.json", [result], (load, "Normal", "Midnight", "Afterwards"), rows, note)
-
-
-@block
-def day_shares() -> str:
-    """Has a row for each size and release, with the medians of its runs."""
-    runs = sorted(read_lines("day_shares.jsonl"), key=(kind := itemgetter("jobs", "version")))
-    figures: dict[str, Callable[[Json], float]] = {
-        "Seconds to drain": itemgetter("drain_s"),
-        "Attempts/s in the midnight": lambda run: run["phases"]["midnight"]["attempts_per_s"],
-        "Bytes per attempt at the normal rate": lambda run: of_nodes(
-            run["phases"]["normal"]["written_bytes_per_attempt"]
-        ),
-    }
-    rows = []
-    for (jobs, version), same in groupby(runs, kind):
-        alike = [*same]
-        share = f"{100 * jobs / _DESIGN_JOBS:g} %"
-        rows.append((share, version, str(len(alike)), *(middle(alike, figure) for figure in figures.values())))
-    return table("day_shares.jsonl", runs, ("Share of the design", "Release", "Runs", *figures), rows)
 
 
 @block
@@ -526,7 +501,7 @@ def size_budget() -> str:
 
 @block
 def long_commands() -> str:
-    header, *cases = read_lines("longest_applies.jsonl")
+    header, *cases = map(json.loads, (RESULTS / "longest_applies.jsonl").read_text().splitlines())
     titles = {
         "create_with_a_schedule_each": "create, with a schedule each",
         "create_with_everything_each": "create, with a schedule, a queue, a concurrency key and 32 labels each",

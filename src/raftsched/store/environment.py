@@ -150,7 +150,6 @@ class Tables:
     handler_history: lmdb._Database
     key_values: lmdb._Database
     key_sets: lmdb._Database
-    head_log: lmdb._Database
     # A new table goes here, to keep the positions above.
 
     @property
@@ -201,18 +200,15 @@ class Reader(Protocol):
     """The read interface that `View` and `Writer` have in common."""
 
     tables: Tables
-    # Caches of decoded rows, which all readers of one commit or write transaction share. The key is the rows' class.
-    shared: dict[type, Any]
-
-    @property
-    def lasting(self) -> dict[type, Any]:
-        """Like `shared`, for the writer and the views of all commits. Each cache must notice when it is outdated."""
 
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None: ...
 
 
 class Reads(Reader, Protocol):
     """A View or a Writer."""
+
+    # Caches of decoded rows, which all readers of one commit or write transaction share. The key is the rows' class.
+    shared: dict[type, Any]
 
     def get_many(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]: ...
 
@@ -246,6 +242,7 @@ class View:
         lasting: dict[type, Any] | None = None,
     ) -> None:
         self.shared = {} if shared is None else shared
+        # Like `shared`, for the views of all commits. Each of these caches must notice when it is outdated.
         self.lasting = self.shared if lasting is None else lasting
         # Its own reads return rows as they are stored, and verify no checksum.
         self.txn = txn
@@ -414,8 +411,8 @@ class Store:
         self._is_placeholder = is_placeholder
         # The id of the commit that was read last, with the caches that its views share, on all threads.
         self._shared_by_views: tuple[int, dict[type, Any]] = -1, {}
-        # The caches that all readers share (`Reader.lasting`), until writes are discarded or the file is replaced.
-        self.lasting: dict[type, Any] = {}
+        # The caches that the views of all commits share, until the file is replaced.
+        self._lasting: dict[type, Any] = {}
         # Guards `_readers`, the number of open views, and the flags `_replacing` and `_closed`.
         self._gate = threading.Condition()
         self._readers = 0
@@ -494,7 +491,6 @@ class Store:
         self.written.clear()
         self.known_keys.clear()
         self.shared.clear()
-        self.lasting = {}
         self.forget_codecs()
         if self._write is not None:
             self._write.abort()
@@ -519,7 +515,7 @@ class Store:
                 commit, shared = self._shared_by_views
                 if commit != txn.id():
                     commit, shared = self._shared_by_views = txn.id(), {}
-                yield View(txn, self.tables, shared=shared, lasting=self.lasting)
+                yield View(txn, self.tables, shared=shared, lasting=self._lasting)
         except CORRUPTION_ERRORS as error:
             self.corruption = f"{self.path / 'data.mdb'} is corrupt: {error}"
             raise StoreCorrupt(self.corruption) from error
@@ -621,7 +617,7 @@ class Store:
             scan.close()
 
     def _open(self, *, any_level: bool = True) -> None:
-        self._shared_by_views, self.lasting = (-1, {}), {}
+        self._shared_by_views, self._lasting = (-1, {}), {}
         self._env = _open_environment(self.path, self._map_size, durable=self._durable)
         # Use it only on the writing thread or while a view is open, since `install` replaces it with the file.
         self.readahead = Readahead(self.path / "data.mdb", self._env.info()["map_size"])
