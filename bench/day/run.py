@@ -30,7 +30,7 @@ from tests.cluster.processes import Process
 _SAMPLE_EVERY_S, _PRINT_EVERY_S = 1.0, 10.0
 # A status that lists 500 workers costs a busy node most of a tenth of a second.
 _SAMPLES_PER_STATUS = 5
-# Asking the page cache about a full-size store takes the kernel as long.
+# To report what is cached, the kernel visits each of a full-size store's millions of pages.
 _SAMPLES_PER_CACHE = 30
 _START_DEADLINE_S, STOP_DEADLINE_S = 300.0, 60.0
 # A tick counts as lost if it has not run when no other tick of the measured time has run for this long.
@@ -199,7 +199,9 @@ class Run:
         if len(self.samples) % _SAMPLES_PER_STATUS == 0 and (status := self.status()):
             self._stored = status.executions
         if len(self.samples) % _SAMPLES_PER_CACHE == 0:
-            self._cached_bytes = min(cached_bytes(cluster.data_dir(number) / "state") for number in cluster.nodes)
+            # A node that has just started on an empty disk has no store yet.
+            states = [cluster.data_dir(number) / "state" for number in cluster.nodes]
+            self._cached_bytes = min(cached_bytes(state) for state in states if (state / "data.mdb").exists())
         self._count(workers)
         for number, node in cluster.nodes.items():
             # Nodes are stopped only between samples, and are started again or excluded before the next.
