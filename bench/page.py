@@ -12,6 +12,7 @@ import re
 import shutil
 import textwrap
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import groupby
 from operator import itemgetter
 from pathlib import Path
 from statistics import median
@@ -23,7 +24,7 @@ PAGES = (ROOT / "docs" / "benchmarks.md", ROOT / "README.md")
 _GENERATED = re.compile(r"^(<!-- generated: (\w+) -->\n).*?^(?=<!-- end -->)", re.MULTILINE | re.DOTALL)
 _SYSTEMS = ("raftsched", "asynq", "NATS JetStream")
 _OTHER_RUN = "†"
-_MIDNIGHT_TARGET_S = 60
+_MIDNIGHT_TARGET_S, _DESIGN_JOBS = 60, 100_000_000
 
 Json = Mapping[str, Any]
 BLOCKS: dict[str, Callable[[], str]] = {}
@@ -36,6 +37,10 @@ def block(function: Callable[[], str]) -> Callable[[], str]:
 
 def read(name: str) -> Any:
     return json.loads((RESULTS / name).read_text())
+
+
+def read_lines(name: str) -> list[Any]:
+    return [*map(json.loads, (RESULTS / name).read_text().splitlines())]
 
 
 def number(value: float) -> str:
@@ -213,6 +218,25 @@ def day() -> str:
     )
     load = f"{result['jobs']:,} registered jobs, {result['rate']:,} due each second, on {nodes(result['nodes'])}"
     return table("day.json", [result], (load, "Normal", "Midnight", "Afterwards"), rows, note)
+
+
+@block
+def day_shares() -> str:
+    """Has a row for each size and release, with the medians of its runs."""
+    runs = sorted(read_lines("day_shares.jsonl"), key=(kind := itemgetter("jobs", "version")))
+    figures: dict[str, Callable[[Json], float]] = {
+        "Seconds to drain": itemgetter("drain_s"),
+        "Attempts/s in the midnight": lambda run: run["phases"]["midnight"]["attempts_per_s"],
+        "Bytes per attempt at the normal rate": lambda run: of_nodes(
+            run["phases"]["normal"]["written_bytes_per_attempt"]
+        ),
+    }
+    rows = []
+    for (jobs, version), same in groupby(runs, kind):
+        alike = [*same]
+        share = f"{100 * jobs / _DESIGN_JOBS:g} %"
+        rows.append((share, version, str(len(alike)), *(middle(alike, figure) for figure in figures.values())))
+    return table("day_shares.jsonl", runs, ("Share of the design", "Release", "Runs", *figures), rows)
 
 
 @block
@@ -501,7 +525,7 @@ def size_budget() -> str:
 
 @block
 def long_commands() -> str:
-    header, *cases = map(json.loads, (RESULTS / "longest_applies.jsonl").read_text().splitlines())
+    header, *cases = read_lines("longest_applies.jsonl")
     titles = {
         "create_with_a_schedule_each": "create, with a schedule each",
         "create_with_everything_each": "create, with a schedule, a queue, a concurrency key and 32 labels each",

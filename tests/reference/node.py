@@ -38,6 +38,8 @@ from raftsched.state.rules.dependencies import instances, work_queue
 from raftsched.state.rules.jobs import bulk_actions
 from raftsched.state.scheduler import lanes
 from raftsched.store import keys
+from raftsched.store.jobs import head_log
+from tests.sim.faults import tiny_head_log
 from tests.sim.faults.streaks import changed_settings
 from tests.snapshots import write_snapshot
 from tests.unit.api.support import LocalCore
@@ -67,6 +69,7 @@ SMALL_SLICES = (
 )
 # This node has no leader that would send other numbers.
 SHORT_STREAKS = ((circuit_settings, "INITIAL", changed_settings(handler_streak=3, breaker_jobs=2)),)
+TINY_HEAD_LOG = tuple((head_log, *constant) for constant in tiny_head_log.CONSTANTS.items())
 _MOST_ROUNDS = 5_000
 
 

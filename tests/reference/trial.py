@@ -107,7 +107,7 @@ def run(seed: int, numbers: Sequence[int] = range(STEPS)) -> Outcome:
     """Runs the seed's steps with these numbers. A difference between the cluster and the model ends the trial."""
     features, outcome, steps = features_of(seed), Outcome(seed), []
     constants = node.SMALL_BACKLOGS * ("backlogs" in features) + node.SMALL_SLICES * ("small steps" in features)
-    constants += node.SHORT_STREAKS * ("outages" in features)
+    constants += node.SHORT_STREAKS * ("outages" in features) + node.TINY_HEAD_LOG * (seed % 3 != 0)
     namespaces = NAMESPACES if "two namespaces" in features else [NAMESPACES[seed % 2]]
 
     def note(rule: int, text: str) -> None:

@@ -46,6 +46,7 @@ from tests.sim.faults.corrections import AHEAD_MS, Corrections
 from tests.sim.faults.outages import Outages
 from tests.sim.faults.plan import GROUPS, FaultPlan, Faults
 from tests.sim.faults.streaks import short_streaks
+from tests.sim.faults.tiny_head_log import tiny_head_log
 from tests.sim.faults.upgrades import Upgrades
 from tests.sim.world.loop import SimLoop
 from tests.sim.world.network import Network
@@ -130,6 +131,8 @@ class Settings:
     has_fifo: bool = False
     # Whether a few failures open a circuit, and clients close circuits; see streaks.py.
     has_short_streaks: bool = False
+    # Whether even a few jobs have their heads written behind; see tiny_head_log.py.
+    has_tiny_head_log: bool = False
     # Whether alert rules are put and deleted.
     has_alerts: bool = False
     # Whether jobs use two namespaces, and workers get tokens for one of them. This implies at least two workers.
@@ -178,6 +181,7 @@ class Settings:
             has_rare_calls=seed % 4 == 3,
             has_fifo=seed % 4 == 1,
             has_short_streaks=seed % 3 == 2,
+            has_tiny_head_log=seed % 5 in {1, 2, 3},
             has_services=seed % 5 == 0,
             has_deployments=seed % 20 == 19 and not corrected,
             sweeps_always=rng.random() < 0.4,
@@ -593,6 +597,7 @@ def simulate(
             in_blocks() if simulation.settings.has_blocks else nullcontext(),
             sweeps,
             short_streaks() if simulation.settings.has_short_streaks else nullcontext(),
+            tiny_head_log() if simulation.settings.has_tiny_head_log else nullcontext(),
             slow_trees() if has_slow_trees else nullcontext(),
             mock.patch.object(tick_loop, "REPLACE_MARGIN_MS", margin_ms),
         ):

@@ -93,7 +93,7 @@ HOT_PATH = {
     "store": "arrays rows writer",
     "store/due": "ranges writing",
     "store/executions": "batch values writing",
-    "store/jobs": "job_heads job_table profile_rows",
+    "store/jobs": "head_pages job_heads job_table profile_rows",
     "store/queues": "ready_blocks",
 }
 
@@ -272,6 +272,7 @@ def test_whole_jobs_are_read_and_written_only_through_job_table() -> None:
     assert users == {
         "store/jobs/job_table.py",
         "store/jobs/job_heads.py",
+        "store/jobs/head_log.py",
         "state/commands/sweep.py",
     }
 

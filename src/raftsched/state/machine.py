@@ -146,6 +146,8 @@ class Machine:
             with self._store.readahead.scanning():
                 require_settled(View(self._store.write, self._store.tables))
                 self._context = ApplyContext(self._store, self._node_id, self.job_metrics)
+            # The first use of a large store's log takes seconds, which no command could afford.
+            job_table.log_of(self._context.writer)
         except (*CORRUPTION_ERRORS, *_UNREADABLE, ImpossibleState, StoreCorrupt) as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is corrupt: {error}") from error
         self._context.completion_listeners, self._context.circuit_rules = COMPLETION_LISTENERS, circuit_events

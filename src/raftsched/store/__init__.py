@@ -16,7 +16,7 @@ Commands work on many jobs or executions at once, as NumPy arrays (`arrays.py`).
 |----------------------------------|-----------------------------------|---------------------------------------------|
 | executions and small results     | `executions/batch.py`             | appended blocks: `executions/writing.py`    |
 | large results and errors         | lists of bytes                    | appended separately: `executions/values.py` |
-| job fields that change each tick | `jobs/job_heads.py`               | pages of adjacent jobs: `jobs/job_table.py` |
+| job fields that change each tick | `jobs/job_heads.py`               | pages and a log: `jobs/job_table.py`        |
 | profiles                         | `state/memory/profile_columns.py` | three ids each: `jobs/profile_rows.py`      |
 | due jobs and retries             | `due/ranges.py`                   | sorted arrays: `due/writing.py`             |
 | ready executions                 | `state/scheduler/lanes.py`        | appended blocks: `queues/ready_blocks.py`   |

@@ -67,12 +67,11 @@ class Tables:
     """The handles of the named LMDB databases. keys.py, rows.py and the `*_rows.py` modules have their layouts.
 
     Each field's name is the table's name on disk, and its position identifies the table in the digest (the running hash
-    of all writes), so neither may change. Two tables have outdated names on disk, and the code reaches them through the
-    properties below.
+    of all writes), so neither may change. Three tables have outdated names on disk, and the code reaches them through
+    the properties below.
 
-    `ready`, `suspects` and `mixed_runs` are empty in a settled state, and no command reads the table after
-    `session_handlers`. They remain because their positions count, and because a copy of any release's state must have
-    all its rows.
+    `ready` and `suspects` are empty in a settled state, and no command reads the table after `session_handlers`. They
+    remain because their positions count, and because a copy of any release's state must have all its rows.
     """
 
     jobs: lmdb._Database
@@ -124,7 +123,7 @@ class Tables:
     shared_attempts: lmdb._Database
     feed: lmdb._Database
     alerts: lmdb._Database
-    mixed_runs: lmdb._Database
+    mixed_runs: lmdb._Database  # released name
     queue_history: lmdb._Database
     outputs: lmdb._Database
     progress: lmdb._Database
@@ -161,6 +160,14 @@ class Tables:
     def stored_counts(self) -> lmdb._Database:
         """The counts behind the metrics' gauges, such as paused jobs by namespace."""
         return self.census  # released name
+
+    @property
+    def head_log(self) -> lmdb._Database:
+        """The newest heads of scattered jobs (jobs/head_log.py).
+
+        It reuses an empty table, since opening the previous release's file would change it by adding a new one.
+        """
+        return self.mixed_runs  # released name
 
     @cached_property
     def in_order(self) -> tuple[lmdb._Database, ...]:
@@ -200,15 +207,18 @@ class Reader(Protocol):
     """The read interface that `View` and `Writer` have in common."""
 
     tables: Tables
+    # Caches of decoded rows, which all readers of one commit or write transaction share. The key is the rows' class.
+    shared: dict[type, Any]
+
+    @property
+    def lasting(self) -> dict[type, Any]:
+        """Like `shared`, for the writer and the views of all commits. Each cache must notice when it is outdated."""
 
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None: ...
 
 
 class Reads(Reader, Protocol):
     """A View or a Writer."""
-
-    # Caches of decoded rows, which all readers of one commit or write transaction share. The key is the rows' class.
-    shared: dict[type, Any]
 
     def get_many(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]: ...
 
@@ -242,7 +252,6 @@ class View:
         lasting: dict[type, Any] | None = None,
     ) -> None:
         self.shared = {} if shared is None else shared
-        # Like `shared`, for the views of all commits. Each of these caches must notice when it is outdated.
         self.lasting = self.shared if lasting is None else lasting
         # Its own reads return rows as they are stored, and verify no checksum.
         self.txn = txn
@@ -411,8 +420,8 @@ class Store:
         self._is_placeholder = is_placeholder
         # The id of the commit that was read last, with the caches that its views share, on all threads.
         self._shared_by_views: tuple[int, dict[type, Any]] = -1, {}
-        # The caches that the views of all commits share, until the file is replaced.
-        self._lasting: dict[type, Any] = {}
+        # The caches that all readers share (`Reader.lasting`), until writes are discarded or the file is replaced.
+        self.lasting: dict[type, Any] = {}
         # Guards `_readers`, the number of open views, and the flags `_replacing` and `_closed`.
         self._gate = threading.Condition()
         self._readers = 0
@@ -491,6 +500,7 @@ class Store:
         self.written.clear()
         self.known_keys.clear()
         self.shared.clear()
+        self.lasting = {}
         self.forget_codecs()
         if self._write is not None:
             self._write.abort()
@@ -515,7 +525,7 @@ class Store:
                 commit, shared = self._shared_by_views
                 if commit != txn.id():
                     commit, shared = self._shared_by_views = txn.id(), {}
-                yield View(txn, self.tables, shared=shared, lasting=self._lasting)
+                yield View(txn, self.tables, shared=shared, lasting=self.lasting)
         except CORRUPTION_ERRORS as error:
             self.corruption = f"{self.path / 'data.mdb'} is corrupt: {error}"
             raise StoreCorrupt(self.corruption) from error
@@ -617,7 +627,7 @@ class Store:
             scan.close()
 
     def _open(self, *, any_level: bool = True) -> None:
-        self._shared_by_views, self._lasting = (-1, {}), {}
+        self._shared_by_views, self.lasting = (-1, {}), {}
         self._env = _open_environment(self.path, self._map_size, durable=self._durable)
         # Use it only on the writing thread or while a view is open, since `install` replaces it with the file.
         self.readahead = Readahead(self.path / "data.mdb", self._env.info()["map_size"])

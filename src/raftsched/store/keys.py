@@ -13,6 +13,9 @@ from functools import lru_cache
 SHARDS = 32
 # Jobs with the same id // ADJACENT_IDS are *adjacent*: they share a shard, and may share a range of the due index.
 ADJACENT_IDS = 64
+# The heads of this many jobs are stored together (jobs/job_table.py). Four such values fill an LMDB page of 4 KiB. The
+# number divides 256, so an id's last byte tells it from the others.
+JOB_PAGE_IDS = 32
 ID_BYTES = 8
 SMALL_ID_BYTES = 4
 # The keys of limits and of interned names have one byte for the scope or kind, and then the text.

@@ -26,6 +26,8 @@ JOB_SCHEDULE = slice(25, 29)
 JOB_CREATED_MS = slice(29, 37)
 JOB_CANCELLED_MS = slice(37, 45)
 JOB_NAME_BYTES = slice(45, 47)
+# The *head* is the part of the row that firing needs.
+JOB_HEAD_BYTES = JOB_SCHEDULE.stop
 # Slices over several fields, for code that copies or compares them in one step.
 JOB_PAYLOAD_TO_SCHEDULE = slice(JOB_SCHEDULED_FOR.stop, JOB_SCHEDULE.stop)
 JOB_AFTER_SCHEDULED_FOR = slice(JOB_SCHEDULED_FOR.stop, None)

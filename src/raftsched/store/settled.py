@@ -32,7 +32,8 @@ def unsettled_parts(view: View) -> Iterator[str]:
     if coverage.read(lambda key: view.get(tables.meta, key)) != coverage.END:
         yield ADDING_CHECKSUMS
     yield from (work for table, key, work in _POSITIONS if view.get(getattr(tables, table), key) is not None)
-    if any(view.entries(getattr(tables, table)) for table in _EARLIER_READY_QUEUES):
+    # Above the lowest level, one of these tables is `Tables.head_log`.
+    if level <= levels.LOWEST and any(view.entries(getattr(tables, table)) for table in _EARLIER_READY_QUEUES):
         yield "moving the ready queue"
     if any(work.kind == WorkKind.EARLIER_PAUSES for work in queued_dependency_work(view)):
         yield "finding paused workflows"

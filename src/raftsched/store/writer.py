@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import cached_property, partial
 from itertools import chain, islice, repeat
-from typing import TYPE_CHECKING, Protocol, Self, cast
+from typing import TYPE_CHECKING, Any, Protocol, Self, cast
 
 import lmdb
 import xxhash
@@ -69,6 +69,10 @@ class Writer:
         self.read_bytes = 0
         # The bytes of whole blocks (executions/repacking.py) rewritten since the last commit; the machine resets it.
         self.migrated_bytes = 0
+
+    @property
+    def lasting(self) -> dict[type, Any]:
+        return self._store.lasting
 
     def take_digest(self, *salt: bytes) -> bytes:
         """Returns a 16-byte hash of all writes since the last call and of `salt`, and starts a new hash."""
@@ -184,7 +188,7 @@ class Writer:
 
     def view(self) -> View:
         """Returns a view that includes the uncommitted writes."""
-        return View(self._store.write, self.tables, self._store.write_deferred, self.shared)
+        return View(self._store.write, self.tables, self._store.write_deferred, self.shared, self.lasting)
 
     def defer(self, write: Callable[[], None]) -> None:
         """Schedules `write` to run once: before the next commit, or earlier if a reader calls `View.catch_up`.

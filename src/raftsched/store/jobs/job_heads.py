@@ -1,11 +1,11 @@
 """Reads and writes the heads of many jobs as arrays, without the rest of their rows.
 
-A job's *head* is the part of its row that firing needs. A *page* is one stored value with the heads of adjacent jobs.
-job_table.py has the layout.
+A job's *head* is the part of its row that firing needs. It is stored in a *page* with those of adjacent jobs, or for a
+while in the log that overrides the pages. job_table.py has the layout.
 """
 
 from collections.abc import Iterable
-from itertools import accumulate, islice, pairwise
+from itertools import islice
 from typing import NamedTuple
 
 import numpy as np
@@ -15,47 +15,15 @@ from raftsched.store import arrays, keys
 from raftsched.store.arrays import Ints, Records
 from raftsched.store.cursors import rows_beyond
 from raftsched.store.environment import Reads, View
-from raftsched.store.jobs import job_table
+from raftsched.store.jobs import head_log, job_table
+from raftsched.store.jobs.head_pages import ENTRY, Pages
 from raftsched.store.jobs.job_table import ENTRY_BYTES, HEAD_BYTES, PAGE_IDS
 from raftsched.store.writer import Writer
 
-# An entry of a page. rows.py explains the fields of the head.
-ENTRY = np.dtype(
-    [
-        ("last_id_byte", "u1"),
-        ("state", "u1"),
-        ("last_execution", ">i8"),
-        ("scheduled_for_ms", ">i8"),
-        ("payload_bytes", ">u4"),
-        ("profile", ">u4"),
-        ("schedule", ">u4"),
-    ]
-)
-assert ENTRY.itemsize == ENTRY_BYTES
-# The same bytes without fields, which NumPy copies much faster.
-_OPAQUE = np.dtype((np.void, ENTRY_BYTES))
 # Above every job, and still valid as a signed number after adding one.
 _LAST_ID = 1 << 62
 # The cost of reading and testing a page, in microseconds; and how many keys a cursor passes in the time of one seek.
 _PAGE_COST, _KEYS_PER_SEEK = 2, 64
-
-
-class _Pages:
-    """A copy of the pages of some jobs, as one array of entries."""
-
-    def __init__(self, reads: Reads, jobs: Ints) -> None:
-        of_each = jobs & -PAGE_IDS
-        first_ids = arrays.distinct(of_each[arrays.run_starts(of_each)] if jobs.size > 1 else of_each)
-        self.keys = arrays.as_keys(first_ids)
-        pages = [page or b"" for page in reads.get_each(reads.tables.job_heads, self.keys)]
-        self.sizes = list(map(len, pages))
-        self.joined = bytearray().join(pages)
-        self.entries = np.frombuffer(self.joined, ENTRY)
-        ids = first_ids.repeat(arrays.ints(self.sizes) // ENTRY_BYTES)
-        ids |= self.entries["last_id_byte"]
-        # For each job: the position of its entry, and whether it has one.
-        self.places = ids.searchsorted(jobs)
-        self.has_entry = ids.take(self.places, mode="clip") == jobs if ids.size else np.zeros(len(jobs), np.bool_)
 
 
 class JobHeads:
@@ -65,16 +33,17 @@ class JobHeads:
     """
 
     def __init__(self, writer: Writer, jobs: Ints) -> None:
-        pages = _Pages(writer, jobs)
+        pages = Pages(writer, jobs)
         if False in pages.has_entry.tobytes():
             # Rows that earlier releases wrote may have both the head and the definition. No scan migrates such rows:
             # each is split here, when its job next fires.
             job_table.split(writer, arrays.as_keys(np.sort(jobs[~pages.has_entry])))
-            pages = _Pages(writer, jobs)
+            pages = Pages(writer, jobs)
         self._writer, self._pages = writer, pages
         self.ids = jobs
         # Parallel to `ids`.
         self.records: Records = pages.entries.take(pages.places)
+        self._is_logged = log.override(jobs, self.records) if (log := job_table.log_of(writer)) else None
 
     def __len__(self) -> int:
         return len(self.ids)
@@ -84,24 +53,33 @@ class JobHeads:
         return found
 
     def write(self) -> None:
-        writer, pages, changed = self._writer, self._pages, self.records.tobytes()
-        np.frombuffer(pages.joined, _OPAQUE)[pages.places] = np.frombuffer(changed, _OPAQUE)
-        # The digest covers the heads instead of their pages, which may be PAGE_IDS times as large.
-        writer.note(writer.tables.job_heads, arrays.pack(self.ids) + changed)
-        joined = memoryview(pages.joined)
-        values = [joined[start:stop].tobytes() for start, stop in pairwise(accumulate(pages.sizes, initial=0))]
-        writer.put_many_noted(writer.tables.job_heads, pages.keys, values)
+        writer, jobs, records, is_logged = self._writer, self.ids, self.records, self._is_logged
+        if head_log.is_scattered(writer, jobs.size, len(self._pages.keys)):
+            job_table.begin_log(writer).append_many(writer, jobs, records)
+        elif is_logged is None or True not in is_logged.tobytes():
+            self._pages.write(writer, records)
+        else:
+            if False in is_logged.tobytes():
+                Pages(writer, jobs[~is_logged]).write(writer, records[~is_logged])
+            job_table.begin_log(writer).append_many(writer, jobs[is_logged], records[is_logged])
 
 
 def read(reads: Reads, jobs: Ints) -> Records:
     """Returns the ENTRY of each job, which is all zeros if the job does not exist."""
-    pages = _Pages(reads, jobs)
+    pages = Pages(reads, jobs)
     if False not in pages.has_entry.tobytes():
-        return pages.entries.take(pages.places)
+        return _updated(reads, jobs, pages.entries.take(pages.places))
     found = np.zeros(len(jobs), ENTRY)
-    found[pages.has_entry] = pages.entries.take(pages.places[pages.has_entry])
+    found[pages.has_entry] = _updated(reads, jobs[pages.has_entry], pages.entries.take(pages.places[pages.has_entry]))
     found[~pages.has_entry] = _heads_of(job_table.get_each(reads, arrays.as_keys(jobs[~pages.has_entry])))
     return found
+
+
+def _updated(reads: Reads, jobs: Ints, entries: Records) -> Records:
+    """Overrides entries that were copied from pages with those of the log, and returns them."""
+    if log := job_table.log_of(reads):
+        log.override(jobs, entries)
+    return entries
 
 
 def profiles_of(reads: Reads, jobs: Ints) -> Ints:
@@ -137,12 +115,13 @@ def stretch_beyond(view: View, job: int, count: int, *, backwards: bool = False)
     pages = [*islice(found, 1 + max(1, count // PAGE_IDS))][:: -1 if backwards else 1]
     cost = _PAGE_COST * len(pages)
     values = [value for _, value in pages]
-    heads = np.frombuffer(b"".join(values), ENTRY)
+    heads = np.frombuffer(bytearray().join(values), ENTRY)
     ids = arrays.unpack(b"".join([key for key, _ in pages])).repeat(arrays.lengths(values) // ENTRY_BYTES)
     ids |= heads["last_id_byte"]
     beyond = slice(ids.searchsorted(job)) if backwards else slice(ids.searchsorted(job, "right"), None)
     ids, heads = ids[beyond], heads[beyond]
     if len(ids) and not _has_whole_rows(view, np.append(ids, job) if backwards else np.append(job, ids)):
+        heads = _updated(view, ids, heads)
         return Stretch(ids[::-1], heads[::-1], cost) if backwards else Stretch(ids, heads, cost)
     stored = [*islice(job_table.scan_beyond(view, keys.pack_id(job), backwards=backwards), PAGE_IDS + count // 16)]
     ids = arrays.unpack(b"".join([key for key, _ in stored]))

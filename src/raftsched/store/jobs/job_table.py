@@ -5,25 +5,31 @@
         An entry is the last byte of the job's id, and then its *head*: the row up to and including the schedule.
 
 The head is all that Fire needs (job_heads.py). Due jobs often lie far apart, and the narrower their rows are, the more
-of them share a dirty LMDB page. Other code sees whole rows, through this module.
+of them share a dirty LMDB page. In a large store even those are too few, so the newest heads of scattered jobs lie in a
+log (head_log.py), which overrides the pages. Other code sees whole rows, through this module.
 
 Invariants: a job has an entry exactly if `jobs` has only its definition, and no page is empty. A definition begins with
 a zero byte, as every time does, whereas a whole row begins with a state, which is never zero.
 """
 
+from __future__ import annotations
+
 import struct
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, groupby, pairwise
+from itertools import chain, groupby, islice, pairwise
+from typing import TYPE_CHECKING
 
 from raftsched.model.errors import ImpossibleState, StoreCorrupt
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.cursors import rows_beyond
 from raftsched.store.environment import Reader, Reads, View
+from raftsched.store.meta.meta_keys import META_HEAD_LOG
 from raftsched.store.writer import Writer
 
-# Four full pages fill an LMDB page of 4 KiB. The number divides 256, so an id's last byte identifies it in its page.
-PAGE_IDS = 32
-HEAD_BYTES = rows.JOB_SCHEDULE.stop
+if TYPE_CHECKING:
+    from raftsched.store.jobs.head_log import HeadLog
+
+PAGE_IDS, HEAD_BYTES = keys.JOB_PAGE_IDS, rows.JOB_HEAD_BYTES
 ENTRY_BYTES = 1 + HEAD_BYTES
 
 _Row = tuple[bytes, bytes]
@@ -31,12 +37,43 @@ _BLANK_HEAD = bytes(HEAD_BYTES)
 _ROUNDED_DOWN = [bytes((last - last % PAGE_IDS,)) for last in range(256)]
 # By a page's length: the format that splits it into heads.
 _HEADS = {count * ENTRY_BYTES: struct.Struct(f"x{HEAD_BYTES}s" * count) for count in range(PAGE_IDS + 1)}
+# A scan looks up more and more jobs in the log at once, up to this many.
+_MOST_SCANNED_AHEAD = 1_024
+
+
+class _Log:
+    """Its key in `Reader.shared`, whose value is None until the store has begun a log."""
+
+
+def log_of(reader: Reader) -> HeadLog | None:
+    """Returns the log of heads, unless it is empty. A node's first call reads all of it."""
+    try:
+        log: HeadLog | None = reader.shared[_Log]
+    except KeyError:
+        log = reader.shared[_Log] = _read_log(reader) if reader.get(reader.tables.meta, META_HEAD_LOG) else None
+    return None if log is None or log.is_empty else log
+
+
+def begin_log(writer: Writer) -> HeadLog:
+    """Returns the log of heads, to append to it."""
+    log: HeadLog = writer.shared.get(_Log) or _read_log(writer)
+    writer.shared[_Log] = log
+    return log
+
+
+def _read_log(reader: Reader) -> HeadLog:
+    # Imported here, because commands that read only the layouts of rows must load without NumPy.
+    from raftsched.store.jobs.head_log import HeadLog
+
+    return HeadLog(reader)
 
 
 def get(reader: Reader, packed_job: bytes) -> bytes | None:
     stored = reader.get(reader.tables.jobs, packed_job)
     if stored is None or stored[0]:
         return stored
+    if (log := log_of(reader)) and (head := log.get(packed_job)):
+        return head + stored
     page = reader.get(reader.tables.job_heads, _page_key(packed_job)) or b""
     start = _head_start(page, packed_job)
     return page[start : start + HEAD_BYTES] + stored
@@ -69,6 +106,8 @@ def get_many(reads: Reads, packed_jobs: Iterable[bytes]) -> list[_Row]:
                 page_key, page = wanted, reads.get(reads.tables.job_heads, wanted) or b""
             start = _head_start(page, packed_job)
             found[at] = packed_job, page[start : start + HEAD_BYTES] + stored
+    if log := log_of(reads):
+        log.override_rows(found)
     return found
 
 
@@ -99,13 +138,26 @@ def count(reader: View | Writer) -> int:
 def scan(reads: Reads, first: bytes = b"") -> Iterator[_Row]:
     """Yields (key, row) in order of id, from the key `first` on. No job may be written while the scan is in use."""
     cursor = reads.cursor(reads.tables.jobs)
-    return _joined(reads, cursor.iternext() if cursor.set_range(first) else (), backwards=False)
+    return _updated(reads, _joined(reads, cursor.iternext() if cursor.set_range(first) else (), backwards=False))
 
 
 def scan_beyond(reads: Reads, packed_job: bytes, *, backwards: bool = False) -> Iterator[_Row]:
     """Like `scan`, for the jobs after this key, or with `backwards` those before it, nearest first."""
     found = rows_beyond(reads.cursor(reads.tables.jobs), packed_job, backwards=backwards)
-    return _joined(reads, found, backwards=backwards)
+    return _updated(reads, _joined(reads, found, backwards=backwards))
+
+
+def _updated(reads: Reads, found: Iterator[_Row]) -> Iterator[_Row]:
+    """Overrides the heads from pages with those of the log."""
+
+    def in_growing_parts(log: HeadLog) -> Iterator[_Row]:
+        count = 1
+        while part := [*islice(found, count)]:
+            log.override_rows(part)
+            yield from part
+            count = min(4 * count, _MOST_SCANNED_AHEAD)
+
+    return in_growing_parts(log) if (log := log_of(reads)) else found
 
 
 def _joined(reads: Reads, adjacent: Iterable[_Row], *, backwards: bool) -> Iterator[_Row]:
@@ -152,13 +204,24 @@ def put(writer: Writer, packed_job: bytes, job_row: bytes) -> None:
         return
     if stored != job_row[HEAD_BYTES:]:
         writer.put(writer.tables.jobs, packed_job, job_row[HEAD_BYTES:])
-    _put_in_page(writer, _page_key(packed_job), [(packed_job, job_row)])
+    if (log := log_of(writer)) and log.get(packed_job):
+        log.append(writer, packed_job + job_row[:HEAD_BYTES])
+    else:
+        _put_in_page(writer, _page_key(packed_job), [(packed_job, job_row)])
 
 
 def put_heads(writer: Writer, packed_jobs: Sequence[bytes], job_rows: Sequence[bytes]) -> None:
     """Replaces the rows of existing jobs whose definitions have not changed."""
-    for page_key, jobs in groupby(zip(packed_jobs, job_rows, strict=True), lambda job: _page_key(job[0])):
+    log, in_pages, entries = log_of(writer), [], []
+    for packed_job, job_row in zip(packed_jobs, job_rows, strict=True):
+        if log and log.get(packed_job):
+            entries.append(packed_job + job_row[:HEAD_BYTES])
+        else:
+            in_pages.append((packed_job, job_row))
+    for page_key, jobs in groupby(in_pages, lambda job: _page_key(job[0])):
         _put_in_page(writer, page_key, jobs)
+    if log and entries:
+        log.append(writer, b"".join(entries))
 
 
 def _put_in_page(writer: Writer, page_key: bytes, jobs: Iterable[_Row]) -> None:
@@ -200,6 +263,8 @@ def delete(writer: Writer, packed_jobs: Sequence[bytes]) -> None:
             writer.delete(tables.job_heads, page_key)
         else:
             writer.put(tables.job_heads, page_key, b"".join([one for one in _entries(page) if one[0] not in gone]))
+    if log := log_of(writer):
+        log.step(writer, len(packed_jobs))
 
 
 def _adjacent_runs(writer: Writer, packed_jobs: Sequence[bytes]) -> list[list[bytes]]:

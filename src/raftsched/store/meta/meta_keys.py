@@ -73,6 +73,8 @@ META_LOOKBACK = b"lookback"
 META_UNKNOWN_LOOKBACKS = b"unknown_lookbacks"
 # Prefix, then a schedule's id and a time (u64): the leader must not omit the ticks around that time from the table.
 META_TICK_PIN = b"tick_pin"
+# The extent of the table `head_log`, and the progress of its merge; see jobs/head_log.py.
+META_HEAD_LOG = b"head_log"
 META_MEMBERSHIP = b"membership"
 # The number of executions (u64) that have ever been removed, plus the ids that restores have skipped.
 META_REMOVED = b"removed_executions"

@@ -45,7 +45,7 @@ MAY_REMAIN = {
     ),
     "single rows of background work": (
         "meta:compacted meta:compaction_pass meta:repacked meta:max_executions meta:reclaimed_until meta:retention "
-        "meta:eviction meta:own_evicted"
+        "meta:eviction meta:own_evicted meta:head_log"
     ),
     "40 bytes for each restore": "meta:id_gaps",
     "a log with a size limit": "bulk_actions",
@@ -54,7 +54,7 @@ MAY_REMAIN = {
     ),
     "a revoked token must never work again": "meta:revoked_token",
     "caches of a bounded size": (
-        "IdCache.* ObjectCache.* Queues.latest_count Store.*shared* Store._lasting _Verdicts.*"
+        "IdCache.* ObjectCache.* Queues.latest_count Store.*shared* Store.lasting _Verdicts.*"
     ),
     "one count for each kind": "AlertIndex.rule_counts SweepMarks._counts",
     "one flag for Fire and one for Lease": "Prefetcher._cold",

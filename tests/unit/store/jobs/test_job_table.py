@@ -7,11 +7,12 @@ from pathlib import Path
 import pytest
 
 from raftsched.model.errors import ImpossibleState, StoreCorrupt
-from raftsched.store import arrays, id_columns, keys, rows
+from raftsched.store import arrays, id_columns, keys
 from raftsched.store.environment import Store
 from raftsched.store.jobs import job_table
-from raftsched.store.jobs.job_heads import JobHeads, profiles_of
+from raftsched.store.jobs.job_heads import JobHeads
 from raftsched.store.writer import Writer
+from tests.unit.store.jobs.job_changes import append, change_some, check_reads
 
 
 @pytest.fixture
@@ -19,54 +20,6 @@ def writer(tmp_path: Path) -> Iterator[Writer]:
     store = Store(tmp_path, map_size=1 << 28, durable=False)
     yield Writer(store)
     store.close()
-
-
-def any_row(chance: random.Random) -> bytes:
-    name = chance.randbytes(chance.randrange(9))
-    return rows.JOB.pack(chance.randint(1, 9), *(chance.getrandbits(32) for _ in range(7)), len(name)) + name
-
-
-def append(writer: Writer, first: int, count: int, *, as_whole_rows: bool = False) -> dict[bytes, bytes]:
-    chance = random.Random(first)
-    new = {packed_job: any_row(chance) for packed_job in id_columns.pack_id_range(first, count)}
-    if as_whole_rows:
-        writer.put_many(writer.tables.jobs, list(new), list(new.values()))
-    else:
-        job_table.append(writer, list(new), list(new.values()))
-    return new
-
-
-def change_some(writer: Writer, model: dict[bytes, bytes], chance: random.Random) -> None:
-    some = chance.sample(list(model), min(len(model), chance.choice((1, 5, 60))))
-    match chance.choice(("put", "put_heads", "arrays", "delete")):
-        case "put":
-            for packed_job in some:
-                model[packed_job] = any_row(chance)
-                job_table.put(writer, packed_job, model[packed_job])
-        case "put_heads":
-            model |= {key: rows.changed_job(model[key], scheduled_for_ms=chance.getrandbits(40)) for key in some}
-            job_table.put_heads(writer, some, [model[key] for key in some])
-        case "arrays":
-            heads = JobHeads(writer, arrays.unpack(b"".join(some)))
-            heads.records["last_execution"] = heads.ids
-            heads.write()
-            model |= {key: rows.changed_job(model[key], last_execution=key) for key in some}
-        case "delete":
-            job_table.delete(writer, sorted(some))
-            for packed_job in some:
-                del model[packed_job]
-
-
-def check_reads(writer: Writer, model: dict[bytes, bytes], asked: list[bytes]) -> None:
-    ordered, wanted, start = sorted(model.items()), list(map(model.get, asked)), asked[0]
-    assert job_table.count(writer) == len(model)
-    assert list(job_table.scan(writer)) == ordered
-    assert list(job_table.scan_beyond(writer, start)) == [one for one in ordered if one[0] > start]
-    backwards = job_table.scan_beyond(writer, start, backwards=True)
-    assert list(backwards) == [one for one in reversed(ordered) if one[0] < start]
-    assert job_table.get_each(writer, asked) == [job_table.get(writer, key) for key in asked] == wanted
-    profiles = profiles_of(writer, arrays.unpack(b"".join(asked))).tolist()
-    assert profiles == [int.from_bytes((row or b"")[rows.JOB_PROFILE]) for row in wanted]
 
 
 @pytest.mark.parametrize("seed", range(5))
