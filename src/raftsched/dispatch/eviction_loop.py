@@ -28,6 +28,8 @@ LEAST_LIMIT, LIMIT, BEHIND_LIMIT = 200, 1_000, 4_000
 SLICE_BYTES = 32 << 20
 # Eviction is *behind* while the state exceeds its budget by more than this fraction.
 TOLERANCE = 0.02
+# Retention yields to a burst only below this share of the budget, so that expired rows open no alarm and evict nothing.
+ROOMY_PERCENT = 80
 # The pauses after a slice that has removed something, after one that has only read, and between other measurements.
 LEAST_WAIT_S, SEARCH_WAIT_S, WAIT_S = 0.005, 0.02, 0.1
 # Below its budget, the state is measured again when it could have filled that at this rate, but at least this often.
@@ -76,6 +78,10 @@ class EvictionLoop:
         self._not_before_s = self._met_s = self._clock.monotonic()
         self._survey = self._plan = None
         self._warned_s = math.inf
+
+    @property
+    def is_near_budget(self) -> bool:
+        return 0 < self.status.budget_bytes * ROOMY_PERCENT <= self._used_bytes * 100
 
     def poll(self, now_s: float) -> float | None:
         """Proposes the next slice if one is due. Returns the seconds until the next call, or None for no hurry."""

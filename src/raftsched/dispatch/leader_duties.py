@@ -120,11 +120,13 @@ class LeaderDuties:
         deferred: Deferred = NONE_DEFERRED,
         *,
         is_overloaded: bool = False,
+        is_short_of_space: bool = False,
     ) -> float | None:
         """Proposes the commands that are due. Returns the seconds until the next call, or None to wait for a result.
 
         `live_nodes` has each node that the leader is in contact with, and the number of executions that its workers can
-        take. Sessions and run timeouts expire `grace_ms` late. `is_overloaded` is about this node (load.py).
+        take. Sessions and run timeouts expire `grace_ms` late. `is_overloaded` is about this node (load.py), and
+        `is_short_of_space` about the size budget and all disks.
         """
         now_s = self._clock.monotonic()
         if not self._started:
@@ -139,7 +141,7 @@ class LeaderDuties:
         waits = [
             self._reviewed_s + REVIEW_AT_LEAST_EVERY_S - now_s,
             self._expire(now_s, grace_ms, deferred),
-            self._reclaim.poll(now_s, is_overloaded=is_overloaded),
+            self._reclaim.poll(now_s, is_overloaded=is_overloaded, is_short_of_space=is_short_of_space),
             self._dead_letters.poll(now_s),
             self._sweep.poll(now_s),
         ]

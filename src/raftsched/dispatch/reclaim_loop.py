@@ -7,7 +7,7 @@ several at once, in proportion to the executions that have fired meanwhile.
 
 Retention *yields* to a burst: it proposes only while something has been due for YIELD_MS, and catches up afterwards. A
 burst begins when the node is overloaded, and lasts while firing is behind, because a node that drains quickly is
-overloaded only now and then.
+overloaded only now and then. While space is short, retention does not yield.
 
 Reclaim never removes unresolved dead letters, so the loop also logs a warning when they exceed their quota. It runs on
 the core thread.
@@ -84,7 +84,7 @@ class ReclaimLoop:
         # Whether the dead letters exceeded their quota at the last check, so that the warning is logged only once.
         self._is_over_quota = False
 
-    def poll(self, now_s: float, *, is_overloaded: bool = False) -> float | None:
+    def poll(self, now_s: float, *, is_overloaded: bool = False, is_short_of_space: bool = False) -> float | None:
         """Proposes the next slices if they are due.
 
         Returns the seconds until the next call, or None to wait for the result.
@@ -100,7 +100,8 @@ class ReclaimLoop:
         # The wall clock is used if it is later, because the replicated clock stands still while the cluster is idle.
         now_ms = max(self._clock.wall_ms(), self._machine.now_ms)
         self._is_in_burst = is_overloaded or (self._is_in_burst and self._is_firing_behind(now_ms))
-        if not self._machine.reclaim_is_due(self._settings, max(0, now_ms - YIELD_MS) if self._is_in_burst else now_ms):
+        yield_ms = YIELD_MS if self._is_in_burst and not is_short_of_space else 0
+        if not self._machine.reclaim_is_due(self._settings, max(0, now_ms - yield_ms)):
             self._not_before_s = now_s + IDLE_WAIT_S
             return IDLE_WAIT_S
         self._in_flight, self._fired = self._count_slices(), self._machine.counters.executions

@@ -133,7 +133,7 @@ class DiskWatch:
         self._full_at_bytes = math.inf
         # Whether the headroom of a majority was ample at the last decision.
         self.is_ample = True
-        # Whether any live node's disk is so close to its reserve that a migration must not grow the state.
+        # Whether any live node's disk is so close to its reserve that no migration or delay may grow the state.
         self.is_any_tight = False
         # Why work is refused: the low nodes as (id, usable bytes), and the silent nodes. None while work is accepted.
         self._refused_for: tuple[list[tuple[int, int]], list[int]] | None = None
