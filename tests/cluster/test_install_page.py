@@ -1,4 +1,4 @@
-"""The first commands of docs/operating/install.md, run by a real shell, give a protected cluster its first job."""
+"""The commands of the pages on installing and deploying, run by a real shell, give a protected cluster its jobs."""
 
 import os
 import re
@@ -11,6 +11,7 @@ import pytest
 from raftsched.cli.setup.addresses import parse_nodes
 from raftsched.cli.setup.directory import ClusterDirectory, Plan
 from tests.cluster.processes import ROOT, free_ports
+from tests.unit.pages import code_blocks
 from tests.waiting import DEADLINE_S
 
 PAGE = ROOT / "docs" / "operating" / "install.md"
@@ -66,3 +67,42 @@ def test_dev_creates_a_protected_cluster_and_continues_it(tmp_path: Path) -> Non
     token = ClusterDirectory(tmp_path / "raftsched-dev").token("admin")
     assert "SUCCEEDED" in run_in_shell(script.replace("--protected", ""), tmp_path)
     assert ClusterDirectory(tmp_path / "raftsched-dev").token("admin") == token
+
+
+def commands_of(page: str) -> list[str]:
+    """The lines of the page's shell blocks."""
+    return [line.strip() for block in code_blocks(ROOT / "docs" / page, "sh") for line in block.splitlines()]
+
+
+def test_the_units_that_the_page_on_deploying_installs_exist() -> None:
+    units = re.findall(r"cluster/systemd/\S+", "\n".join(commands_of("deploying.md")))
+    assert len(units) == 2
+    assert all((ROOT / unit).is_file() for unit in units)
+
+
+def test_an_application_runs_with_the_files_of_cluster_init(tmp_path: Path) -> None:
+    """`raftsched dev` stands in for the nodes' units, and a background process for the worker's."""
+    init, as_admin, status, check = (
+        line for line in commands_of("deploying.md") if line.startswith(("raftsched ", "set -a"))
+    )
+    (tmp_path / "shop.py").write_text(code_blocks(ROOT / "docs" / "schedules.md", "python")[0])
+    addresses = " ".join(f"127.0.0.1:{port}" for port in free_ports(3))
+    init = init.replace("10.0.0.1 10.0.0.2 10.0.0.3", addresses).replace("/etc/raftsched", str(tmp_path))
+    assert addresses in init
+    operate = [*commands_of("schedules.md"), *(line for line in commands_of("on-call.md") if line != status)]
+    script = f"""
+        {init}
+        cp production/certs/authority.pem .
+        raftsched dev --data production &
+        set -a; . production/application.env; set +a
+        raftsched job list --timeout 1m
+        raftsched worker shop:app &
+        trap 'kill %2; wait %2; kill %1; wait' EXIT
+        python -c 'import shop; shop.clean_up.send().result()'
+        until raftsched job get shop.clean_up; do sleep 0.1; done
+        {check.replace("mail:app", "shop:app")}
+        {as_admin}
+        until {status}; do sleep 0.1; done
+    """
+    output = run_in_shell("\n".join([script, *operate]).replace("--queue mail", "--queue default"), tmp_path)
+    assert "0 would fail" in output

@@ -1,4 +1,4 @@
-"""Extends the reference model with the journal, as docs/children.md and child.proto state it. `trees.py` builds on it.
+"""Extends the reference model with the journal, as docs/steps.md and child.proto state it. `trees.py` builds on it.
 
 Unlike the cluster, which counts, the model keeps the set of the children whose failures are handled.
 """

@@ -39,8 +39,8 @@ def exists(target: str, origin: Path) -> bool:
 
 def test_the_checks_notice_faults() -> None:
     readme = ROOT / "README.md"
-    assert exists("docs/schedules.md#daylight-saving-time", readme)
-    assert not exists("docs/schedules.md#no-such-heading", readme)
+    assert exists("docs/cron.md#daylight-saving-time", readme)
+    assert not exists("docs/cron.md#no-such-heading", readme)
     assert not exists("docs/no-such-page.md", readme)
 
 

@@ -30,7 +30,9 @@ SDK = {name: getattr(raftsched.client, name) for name in raftsched.client.__all_
 README = ROOT / "README.md"
 QUICK_START = ROOT / "docs" / "quickstart.md"
 # The examples of these pages consist of several files, and their subjects' tests run them.
-PROJECTS = {ROOT / "docs" / f"{name}.md" for name in ("django", "outbox", "fastapi", "testing-applications")}
+PROJECTS = {
+    ROOT / "docs" / f"{name}.md" for name in ("django", "outbox", "fastapi", "testing-applications", "test-kit")
+}
 WITH_OWN_TESTS = {README, ROOT / "docs" / "README.md", QUICK_START, *PROJECTS}
 # Each command of a console block, with the lines that follow it.
 TRANSCRIPTS = [

@@ -41,7 +41,7 @@ def test_the_site_builds_strictly_and_its_search_covers_every_reference(tmp_path
     assert [title for title, text in texts.items() if "Internal to" in text] == []
     # The search ranks first the titles that begin with the word.
     best = {one["location"].partition("#")[0] for one in sections if one["title"].lower().startswith("retry")}
-    assert "handlers.html" in best, 'docs/handlers.md needs a heading that begins with "Retry"'
+    assert "retries.html" in best, 'docs/retries.md needs a heading that begins with "Retry"'
     assert not any(page.startswith("reference/") for page in best)
 
 

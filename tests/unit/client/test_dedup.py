@@ -36,7 +36,7 @@ from tests.unit.client.real_runs import finished, running
 from tests.unit.client.scripted_cluster import serving
 from tests.waiting import DEADLINE_S, EXPIRING_S, eventually
 
-PAGE = Path(__file__).resolve().parents[3] / "docs" / "handlers.md"
+PAGE = Path(__file__).resolve().parents[3] / "docs" / "retries.md"
 AT_ONCE = RetryPolicy(max_attempts=5, initial_backoff=timedelta(milliseconds=1))
 
 
@@ -245,7 +245,7 @@ async def test_a_blocking_dedup_on_the_event_loop_fails_with_advice(node: str) -
 async def test_the_recipe_with_a_transaction_books_once_however_often_it_runs(
     node: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Runs the example of docs/handlers.md exactly as printed."""
+    """Runs the example of docs/retries.md exactly as printed."""
     (recipe,) = [block for block in re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.S) if "sqlite3" in block]
     monkeypatch.chdir(tmp_path)
     with sqlite3.connect("books.db") as books:

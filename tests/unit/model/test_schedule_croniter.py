@@ -30,7 +30,7 @@ CRONITER_IS_WRONG = [
     # crontab(5): with both day fields restricted, a day matches if either does.
     ("0 0 1 * 0#1", NEW_YEAR, "01-04 00:00, 02-01 00:00", "02-01 00:00, 03-01 00:00"),
 ]
-# Neither is wrong here: these are extensions of cron, which docs/schedules.md defines for raftsched.
+# Neither is wrong here: these are extensions of cron, which docs/cron.md defines for raftsched.
 DIALECTS_DIFFER = [
     ("0 0 * * 5L", NEW_YEAR, "01-30 00:00, 02-27 00:00", REFUSED),
     ("0 0 LW * *", NEW_YEAR, "01-30 00:00, 02-27 00:00", REFUSED),

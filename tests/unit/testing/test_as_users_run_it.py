@@ -77,7 +77,7 @@ def run_pytest(directory: Path) -> str:
 
 @pytest.mark.suite("long")
 def test_the_examples_of_the_manual_pass(tmp_path: Path) -> None:
-    page = (ROOT / "docs" / "testing-applications.md").read_text()
+    page = "".join((ROOT / "docs" / name).read_text() for name in ("testing-applications.md", "test-kit.md"))
     examples = EXAMPLE.findall(page)
     assert 2 * len(examples) == page.count("```")
     for source, name in examples:

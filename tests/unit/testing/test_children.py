@@ -64,8 +64,8 @@ def inverses(*numbers: int) -> list[JobSpec]:
 def test_the_tasks_of_the_manual_work(cluster: LocalCluster) -> None:
     app = App()
     names: dict[str, Any] = {**globals(), "app": app, "LONG_RETRY": LONG_RETRY, "RetryPolicy": RetryPolicy}
-    for block in code_blocks(ROOT / "docs" / "children.md", "python"):
-        if "@app.task" in block:
+    for page in ("flows.md", "steps.md"):
+        for block in code_blocks(ROOT / "docs" / page, "python"):
             exec(block, names)
     cluster.add_worker(app)
     mail = names["intake"].send(1)

@@ -125,7 +125,7 @@ async def fleet(tmp_path: Path) -> AsyncIterator[Fleet]:
 
 
 class Model:
-    """The rules of docs/tasks.md for one application. Versions are known by their positions in `versions`."""
+    """The rules of docs/rollouts.md for one application. Versions are known by their positions in `versions`."""
 
     def __init__(self) -> None:
         self.versions: list[Code] = []
