@@ -62,6 +62,7 @@ def test_sleeps_retries_and_snoozes_work_together(cluster: LocalCluster) -> None
         (lambda ctx: ctx.with_retry(RetryPolicy(initial_backoff=60, max_backoff=1)), "retry.max_backoff"),
         (lambda ctx: ctx.with_retry(RetryPolicy(jitter=2)), "retry.jitter"),
         (lambda ctx: ctx.with_retry(RetryPolicy(non_retryable_errors=(OSError,))), "retry.non_retryable_errors"),
+        (lambda ctx: ctx.with_retry(RetryPolicy(non_retryable_errors=("Declined",))), "retry.non_retryable_errors"),
     ],
 )
 def test_a_bad_argument_is_a_permanent_error(

@@ -109,3 +109,12 @@ def test_a_send_can_replace_a_limit_but_not_remove_it(
         limited.using(**lifted)
     for allowed, settings in ((limited, replaced), (app.task(name="plain")(transfer), lifted)):
         allowed.using(**settings).prepare()
+
+
+# IOError is only another name of OSError.
+@pytest.mark.parametrize("name", ["CardDeclined", "IOError", "shop. CardDeclined"])
+def test_a_class_name_that_no_error_can_have_is_refused(name: str) -> None:
+    policy = RetryPolicy(non_retryable_errors=("ValueError", "shop.OutOfStock", name))
+    for app, settings in ((App(), {"retry": policy}), (App(retry=policy), {})):
+        with pytest.raises(InvalidField, match=f"retry.non_retryable_errors: '{name}' matches no error; .* its module"):
+            app.task(**settings)(transfer)

@@ -12,7 +12,7 @@ from typing import Self
 from raftsched.client.errors import InvalidField
 from raftsched.client.flows.sleeps import YEAR
 from raftsched.client.messages.convert import set_retry
-from raftsched.client.messages.failure_reports import Report
+from raftsched.client.messages.failure_reports import Report, require_class_names
 from raftsched.client.messages.fields import require, within
 from raftsched.client.types.policies import LONG_RETRY, RetryPolicy
 from raftsched.v1 import job_pb2
@@ -81,7 +81,7 @@ class StepPolicy:
     def _check(self) -> None:
         elapsed_ms = 1 if self._max_elapsed_ms is None else self._max_elapsed_ms
         has_multiplier = self._backoff not in (job_pb2.BACKOFF_FIXED, job_pb2.BACKOFF_LINEAR)
-        are_classes = all(name.split() == [name] for name in self._non_retryable)
+        require_class_names(self._non_retryable, "non_retryable_errors")
         for field, is_valid, problem in (
             ("max_attempts", self.max_attempts <= _MAX_ATTEMPTS, f"must be from 1 to {_MAX_ATTEMPTS:,}"),
             ("initial_backoff", 0 <= self._initial_ms <= _LONGEST_PAUSE_MS, "must be from 0 to 30 days"),
@@ -94,7 +94,6 @@ class StepPolicy:
             ("multiplier", has_multiplier or self._multiplier == _DEFAULT_MULTIPLIER, "applies only to EXPONENTIAL"),
             ("jitter", 0 <= self._jitter <= 1, "must be from 0 to 1"),
             ("max_elapsed", 1 <= elapsed_ms <= _LONGEST_ELAPSED_MS, "must be from 1 ms to 1 year"),
-            ("non_retryable_errors", are_classes, "must be class names, such as ValueError or shop.CardDeclined"),
         ):
             if not is_valid:
                 raise InvalidField(problem, field=field)

@@ -3,16 +3,17 @@
 A report has the error text with a shortened traceback, in at most 4 KiB, and the fields that control the retry.
 """
 
+import builtins
 import os
 import re
 import traceback
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import timedelta
 from functools import lru_cache
 from types import CodeType, TracebackType
 from typing import NamedTuple
 
-from raftsched.client.errors import RaftschedError
+from raftsched.client.errors import InvalidField, RaftschedError
 from raftsched.client.outcomes import Paused, PermanentError, RetryAfter, Snooze, Suspended, UnknownPatch, checked_delay
 from raftsched.common import masking
 
@@ -172,6 +173,15 @@ def _class_names(error_class: type) -> tuple[str, ...]:
         name = kind.__qualname__ if module == "builtins" else f"{module}.{kind.__qualname__}"
         names.append(name.encode(errors="replace").decode()[:MAX_CLASS_LENGTH])
     return tuple(names)
+
+
+def require_class_names(names: Iterable[str], field: str) -> None:
+    """Raises InvalidField for a name that `class_names` never returns, and that would therefore match no error."""
+    for name in names:
+        is_built_in = getattr(getattr(builtins, name, None), "__qualname__", None) == name
+        if name.split() != [name] or not ("." in name or is_built_in):
+            problem = f"{name!r} matches no error; write a class with its module, as in shop.CardDeclined"
+            raise InvalidField(f"{problem}, or by its own name if it is built in, as in OSError", field=field)
 
 
 def _ms(delay: timedelta | float) -> int:

@@ -7,7 +7,14 @@ from typing import Any, Self
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages import convert
-from raftsched.client.messages.failure_reports import LAST_ATTEMPT_CLASS, MAX_CLASSES, WAITING_CLASS, Report, truncate
+from raftsched.client.messages.failure_reports import (
+    LAST_ATTEMPT_CLASS,
+    MAX_CLASSES,
+    WAITING_CLASS,
+    Report,
+    require_class_names,
+    truncate,
+)
 from raftsched.client.types.policies import LONG_RETRY, RetryPolicy
 from raftsched.client.types.values import JobSpec
 from raftsched.v1.worker_pb2 import JobKind
@@ -34,10 +41,11 @@ class TaskLimits:
 
     @classmethod
     def of(cls, settings: Mapping[str, Any], default_retry: RetryPolicy | None) -> Self:
-        """Returns the limits of a task with these valid settings, in an application with this policy."""
+        """Returns the limits of a task with these settings, in an application with this policy. Raises InvalidField."""
         own, at_most_once = settings.get("retry"), bool(settings.get("at_most_once"))
         spec = JobSpec("task", retry=own or default_retry, run_timeout=settings.get("run_timeout"))
         job = convert.job_message(spec, "")
+        require_class_names(job.retry.non_retryable_errors, "retry.non_retryable_errors")
         attempts = 1 if at_most_once and not (own and own.max_attempts) else job.retry.max_attempts
         # No default has more attempts, and a worker cannot add any.
         attempts = attempts if attempts < (LONG_RETRY.max_attempts or 0) else 0
