@@ -72,8 +72,8 @@ class ReclaimLoop:
         self._results: list[Result] = []
         # The cluster's count of executions when the latest slices were proposed.
         self._fired = 0
-        # Whether the latest slices were full of executions.
-        self._were_full = False
+        # Whether the latest slices were full of executions, and how far behind they have left retention.
+        self._were_full, self._lag_ms = False, 0
         self._is_in_burst = False
         # The monotonic time at which the current pause ends.
         self._not_before_s = 0.0
@@ -104,7 +104,7 @@ class ReclaimLoop:
         if not self._machine.reclaim_is_due(self._settings, max(0, now_ms - yield_ms)):
             self._not_before_s = now_s + IDLE_WAIT_S
             return IDLE_WAIT_S
-        self._in_flight, self._fired = self._count_slices(), self._machine.counters.executions
+        self._in_flight, self._fired = self._count_slices(yield_ms), self._machine.counters.executions
         reclaim = command_pb2.Reclaim(
             limit=LIMIT,
             age_ms=self._settings.age_ms,
@@ -122,8 +122,9 @@ class ReclaimLoop:
         due_ms = self._machine.next_due_ms(range(SHARDS))
         return due_ms is not None and due_ms <= now_ms - BURST_LATE_MS
 
-    def _count_slices(self) -> int:
-        if not self._were_full:
+    def _count_slices(self, yield_ms: int) -> int:
+        # Work without a due time, such as too many audit records, does not yield. It must not start a catch-up.
+        if not self._were_full or self._lag_ms < yield_ms:
             return 1
         fired = max(0, self._machine.counters.executions - self._fired)
         return min(1 + EXAMINED_PER_FIRED * fired // LIMIT, MOST_SLICES)
@@ -141,7 +142,8 @@ class ReclaimLoop:
         if not isinstance(result, Reclaimed):
             return FAILED_WAIT_S
         self._were_full = not result.done and sum(one.examined for one in applied) > MANY_REMOVED * len(applied)
-        if result.removed > MANY_REMOVED or (result.lag_ms or 0) > MOST_LAG_MS:
+        self._lag_ms = result.lag_ms or 0
+        if result.removed > MANY_REMOVED or self._lag_ms > MOST_LAG_MS:
             self._removing_wait_s = max(self._removing_wait_s / 2, LEAST_WAIT_S)
         else:
             self._removing_wait_s = min(self._removing_wait_s * 2, REMOVING_WAIT_S)

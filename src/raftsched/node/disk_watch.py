@@ -135,6 +135,8 @@ class DiskWatch:
         self.is_ample = True
         # Whether any live node's disk is so close to its reserve that no migration or delay may grow the state.
         self.is_any_tight = False
+        # Whether this node's disk would be nearly full if it lost a third of its usable space.
+        self.is_near_warning = False
         # Why work is refused: the low nodes as (id, usable bytes), and the silent nodes. None while work is accepted.
         self._refused_for: tuple[list[tuple[int, int]], list[int]] | None = None
         # Invariant: suspended work is also refused.
@@ -210,6 +212,7 @@ class DiskWatch:
         self.full_disk = (
             DiskView(usable, reserve) if disk_capacity.is_nearly_short(usable, usage.total, reserve) else None
         )
+        self.is_near_warning = disk_capacity.is_nearly_short(usable * 2 // 3, usage.total, reserve)
         if self._relief and self._relief.poll(free=usage.free, reusable=reusable, reserve=reserve, now_s=now_s):
             self._due_s = now_s + RELEASE_EVERY_S
 

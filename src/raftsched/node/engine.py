@@ -322,7 +322,7 @@ class Engine:
             # The freeze may have begun within this poll, and the duties are about to expire sessions.
             self._check_for_freeze()
             live_nodes, deferred = self._live_nodes(now_s), self._deferred_timers(now_s)
-            is_short = self._eviction.is_near_budget or self.disk_watch.is_any_tight
+            is_short = self._eviction.is_near_budget or self.disk_watch.is_near_warning or self.disk_watch.is_any_tight
             waits.append(
                 self._duties.poll(
                     live_nodes, late_ms, deferred, is_overloaded=is_overloaded, is_short_of_space=is_short

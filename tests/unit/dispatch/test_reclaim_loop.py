@@ -152,6 +152,13 @@ def test_expired_keys_are_removed_in_a_burst_that_never_ends(examined: int) -> N
     assert seconds_until_a_slice(bench, overloaded_for_s=3_600) <= REMOVING_WAIT_S
 
 
+def test_work_without_a_due_time_starts_no_catch_up_in_a_burst(monkeypatch: pytest.MonkeyPatch) -> None:
+    bench = Bench()
+    monkeypatch.setattr(bench.machine, "reclaim_is_due", lambda *_: True)
+    lags_s(bench, 10, is_overloaded=True)
+    assert len(bench.submitted.commands) == 40
+
+
 def test_slices_that_are_busy_with_other_checks_go_one_at_a_time() -> None:
     bench = Bench()
     lags_s(bench, 10, examined=LIMIT // 3)

@@ -50,7 +50,7 @@ async def run_each_second(node: LocalNode, batches: list[list[JobSpec]]) -> Coun
             await client.create_many(batch)
             node.move_to(node.now_ms + 1_000)
             leased, ack = await node.core.submit(command_pb2.Command(lease=lease)), command_pb2.Ack()
-            times = id_columns.pack_ids([node.now_ms] * len(batch))
+            times = id_columns.pack_ids([node.now_ms] * len(leased.executions))
             ids = id_columns.pack_ids(leased.executions)
             ack.blocks.add(token=leased.token, executions=ids, started_ms=times, ended_ms=times)
             await node.core.submit(command_pb2.Command(ack=ack))
@@ -61,13 +61,19 @@ def test_expired_jobs_stay_while_there_is_room(tmp_path: Path) -> None:
     assert jobs_left(tmp_path, [[BRIEF]] * 20) == {"brief": 20}
 
 
+def test_a_job_that_keeps_only_its_last_runs_does_not_end_the_pause(tmp_path: Path) -> None:
+    counted = JobSpec("counted", every=timedelta(seconds=1), retention=Retention(max_executions=3))
+    assert jobs_left(tmp_path, [[counted, BRIEF], *[[BRIEF]] * 19])["brief"] == 20
+
+
 def test_expired_jobs_go_before_the_budget_shortens_the_history(tmp_path: Path) -> None:
     left = jobs_left(tmp_path, [[JobSpec("kept")] * HISTORY, *[[BRIEF]] * 100])
     assert left["kept"] == HISTORY
     assert left["brief"] * len(BRIEF.payload) < BUDGET_BYTES
 
 
-def test_expired_jobs_go_at_once_if_a_disk_is_tight(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("flag", ["is_any_tight", "is_near_warning"])
+def test_expired_jobs_go_at_once_if_a_disk_fills(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flag: str) -> None:
     # This node measures no disk.
-    monkeypatch.setattr(DiskWatch, "is_any_tight", property(lambda _: True, lambda *_: None), raising=False)
+    monkeypatch.setattr(DiskWatch, flag, property(lambda _: True, lambda *_: None), raising=False)
     assert jobs_left(tmp_path, [[BRIEF]] * 20)["brief"] < 8

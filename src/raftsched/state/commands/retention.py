@@ -157,7 +157,7 @@ def _first_check(context: ApplyContext, age_ms: int, now_ms: int) -> tuple[int, 
         if cursor.set_range(prefix := bytes((timing,))) and (key := cursor.key()).startswith(prefix):
             _, time_ms, _, _ = CHECK_KEY.unpack(key)
             if timing is Timing.NOW:
-                time_ms = min(time_ms, now_ms)
+                time_ms = min(time_ms, context.now_ms)
             elif timing is Timing.AFTER_DEFAULT_AGE:
                 time_ms += age_ms or keys.MAX_MS
             if time_ms <= now_ms:
