@@ -122,13 +122,14 @@ def headline() -> str:
     def drained(point: Json) -> str:
         return f"{drain_s(point)}, which {verdict(median(run['drain_s'] for run in point['runs']))}"
 
+    took_s = whole["phases"]["midnight"]["seconds"]
+    whole_drained = f"takes {'' if has_ended(whole) else 'over '}{took_s:.0f} s, which **{verdict(took_s)}**"
     figures: list[tuple[str, str, list[Json]]] = [
         (
             f"The whole day on one node: {whole['jobs']:,} jobs, {whole['rate']:,} due each second, and the midnight",
             f"At the normal rate, 99 % of the jobs start within {number(normal['p99'])} s; the target is 5 s for all. "
-            f"The midnight takes {whole['drain_s']:.0f} s, which **{verdict(whole['drain_s'])}**, and delays some "
-            f"other jobs by up to {number(during['max'])} s. Of {whole['ticks']:,} ticks, {whole['lost']} were lost "
-            f"and {whole['ran_twice']} ran twice.",
+            f"The midnight {whole_drained}, and delays some other jobs by up to {number(during['max'])} s."
+            + ticks_note(whole),
             [whole],
         ),
         (
@@ -189,14 +190,21 @@ def late_s(late: Json | None, *names: str) -> str:
     return " / ".join(number(late[name]) for name in names) + " s" if late else ""
 
 
+def has_ended(result: Json) -> bool:
+    """Whether a run of bench.day has waited for all its ticks. It does not if its midnight never drains."""
+    return result.get("drain_s", 0) is not None
+
+
 def ticks_note(result: Json) -> str:
-    return f" Of {result['ticks']:,} ticks, {result['lost']:,} were lost and {result['ran_twice']:,} ran twice."
+    missing = f"{result['lost']:,} {'were lost' if has_ended(result) else 'had not run at the end,'}"
+    return f" Of {result['ticks']:,} ticks, {missing} and {result['ran_twice']:,} ran twice."
 
 
 @block
 def day() -> str:
     result = read("day.json")
-    phases = [result["phases"][name] for name in ("normal", "midnight", "after")]
+    titles = {"normal": "Normal", "midnight": "Midnight"} | ({"after": "Afterwards"} if has_ended(result) else {})
+    phases = [result["phases"][name] for name in titles]
     figures: dict[str, Callable[[Json], str]] = {
         "duration": lambda phase: f"{phase['seconds']:.0f} s",
         "attempts per second": lambda phase: number(phase["attempts_per_s"]),
@@ -206,18 +214,19 @@ def day() -> str:
         "stored executions at the end": lambda phase: number(phase["stored"]["last"]),
         "node memory": lambda phase: f"{number(phase['node_mib'])} MiB",
         "store on disk": lambda phase: f"{number(phase['state_mib'] / 1_024)} GiB",
+        "the least of it in the page cache": lambda phase: f"{number(phase['cached_mib'] / 1_024)} GiB",
         "bytes written per attempt": lambda phase: number(of_nodes(phase["written_bytes_per_attempt"])),
     }
     rows = [(title, *map(figure, phases)) for title, figure in figures.items()]
-    drained = "did not drain" if result["drain_s"] is None else f"drained in **{result['drain_s']:.0f} s**"
+    drained = f"drained in **{result['drain_s']:.0f} s**" if has_ended(result) else "**did not drain**"
     note = (
         f" The machine had {result['machine']['memory_gib']} GiB of memory. Retention kept executions for "
         f"{result['age_s'] // 60} minutes, which makes {result['level']:,}. The midnight's {result['due']:,} jobs "
         f"{drained}, and the stored executions {'returned' if result['is_level_again'] else 'did not return'} to their "
-        f"level.{ticks_note(result)}"
+        f"level.{ticks_note(result)} After a restart, the node served within {result['restart_s']} s."
     )
     load = f"{result['jobs']:,} registered jobs, {result['rate']:,} due each second, on {nodes(result['nodes'])}"
-    return table("day.json", [result], (load, "Normal", "Midnight", "Afterwards"), rows, note)
+    return table("day.json", [result], (load, *titles.values()), rows, note)
 
 
 @block

@@ -17,6 +17,7 @@ started more than a minute late during the operations.
 
 Output fields:
 * ticks, lost, ran_twice: the ticks that were due, those that never succeeded, and the runs that repeated another.
+  If the midnight does not drain, `lost` includes the ticks that are still waiting.
 * drain_s: the time from the midnight until its last handler has succeeded.
 * midnight_late_s: the time from the midnight to the first start of each of its jobs.
 * level, is_level_again: the stored executions while retention keeps up, and whether they have returned to that.

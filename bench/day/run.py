@@ -141,10 +141,13 @@ class Run:
         found = filter(None, map(self.cluster.status, self.cluster.nodes))
         return next((status for status in found if status.health == cluster_pb2.NODE_HEALTH_SERVING), None)
 
-    def finish(self, spans: Mapping[str, Span]) -> dict[str, Any]:
-        """Waits for the ticks that were due during the phases, stops the cluster, and returns the figures."""
+    def finish(self, spans: Mapping[str, Span], *, is_behind: bool = False) -> dict[str, Any]:
+        """Waits for the ticks that were due during the phases, stops the cluster, and returns the figures.
+
+        A cluster that `is_behind` may never reach its oldest ticks, so those that have not run count at once.
+        """
         ticks = self.day.ticks(max(end_ms for _, end_ms in spans.values()))
-        lost = self._wait_for(ticks)
+        lost = len(attempts.without(ticks, self._log.read_all())) if is_behind else self._wait_for(ticks)
         status, faults = self.status(), session_faults(self.cluster.workers["workers"].log_path.read_text())
         every = self._log.read_all()
         restart_s = self._restart() if self.setup.nodes == 1 else None

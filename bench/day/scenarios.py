@@ -42,7 +42,7 @@ def midnight(run: Run, store: Path) -> dict[str, Any]:
     return {
         "drain_s": round((drained_ms - due_ms) / 1_000, 1) if has_drained else None,
         "is_level_again": has_levelled,
-        **run.finish(spans),
+        **run.finish(spans, is_behind=not has_drained),
     }
 
 

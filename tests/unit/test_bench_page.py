@@ -22,3 +22,9 @@ def test_every_result_is_published() -> None:
 
 def test_numbers_have_three_digits() -> None:
     assert [page.number(value) for value in (37_278, 1_234_567, 9.52, 0.07)] == ["37,300", "1,230,000", "9.52", "0.07"]
+
+
+@pytest.mark.parametrize(("drain_s", "said"), [(70.0, "2 were lost"), (None, "2 had not run at the end,")])
+def test_ticks_that_still_wait_are_not_called_lost(drain_s: float | None, said: str) -> None:
+    note = page.ticks_note({"drain_s": drain_s, "ticks": 9, "lost": 2, "ran_twice": 0})
+    assert note == f" Of 9 ticks, {said} and 0 ran twice."
