@@ -169,6 +169,13 @@ def test_a_migration_waits_before_it_brings_any_disk_to_its_reserve(
     assert watch.is_any_tight == is_tight
 
 
+@pytest.mark.parametrize(("free", "is_near"), [(4 * RESERVE, False), (5 * RESERVE // 2, True)])
+def test_retention_stops_yielding_before_the_disk_counts_as_nearly_full(store: Store, free: int, is_near: bool) -> None:
+    watch = watch_of(store, FakeDisk(free=free))
+    watch.poll((1,), 0.0)
+    assert (watch.is_near_warning, watch.full_disk) == (is_near, None)
+
+
 def test_results_count_against_the_headroom_before_they_reach_the_disk(store: Store) -> None:
     writes, results = Writes(), list[Result]()
     disk = FakeDisk(free=RESERVE // 4 + 5 * MIB)
