@@ -15,10 +15,9 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import DAY_MS
 from raftsched.model.retention import RetentionSettings, SizeBudget
 from raftsched.node.disk_watch import DiskWatch
-from raftsched.store import id_columns
 from raftsched.testing.channel import LocalChannel
 from raftsched.testing.node import ADDRESS, LocalNode
-from tests.unit.state.support.machines import START_MS
+from tests.unit.state.support.machines import START_MS, ack_command
 
 BUDGET_BYTES, HISTORY = 4 << 20, 50
 BRIEF = JobSpec("brief", payload=bytes(range(256)) * 400, retention=Retention(max_age=timedelta(seconds=3)))
@@ -49,10 +48,8 @@ async def run_each_second(node: LocalNode, batches: list[list[JobSpec]]) -> Coun
         for batch in batches:
             await client.create_many(batch)
             node.move_to(node.now_ms + 1_000)
-            leased, ack = await node.core.submit(command_pb2.Command(lease=lease)), command_pb2.Ack()
-            times = id_columns.pack_ids([node.now_ms] * len(leased.executions))
-            ids = id_columns.pack_ids(leased.executions)
-            ack.blocks.add(token=leased.token, executions=ids, started_ms=times, ended_ms=times)
+            leased = await node.core.submit(command_pb2.Command(lease=lease))
+            ack = ack_command(leased.token, leased.executions, node.now_ms, node.now_ms)
             await node.core.submit(command_pb2.Command(ack=ack))
         return Counter([job.handler async for job in client.list()])
 
