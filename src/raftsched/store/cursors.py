@@ -19,11 +19,15 @@ def seek_back(cursor: lmdb.Cursor[bytes], key: bytes) -> bool:
     return cursor.key() == key or cursor.prev()
 
 
+def seek_before(cursor: lmdb.Cursor[bytes], key: bytes) -> bool:
+    """Moves to the last row whose key is less than `key`. Returns False if there is none."""
+    return cursor.prev() if cursor.set_range(key) else cursor.last()
+
+
 def rows_beyond(cursor: lmdb.Cursor[bytes], key: bytes, *, backwards: bool = False) -> Iterator[tuple[bytes, bytes]]:
     """Returns the rows after `key`, or with `backwards` those before it, nearest first. `key` itself is excluded."""
     if backwards:
-        found = cursor.prev() if cursor.set_range(key) else cursor.last()
-        return cursor.iterprev() if found else iter(())
+        return cursor.iterprev() if seek_before(cursor, key) else iter(())
     return cursor.iternext() if cursor.set_range(key + b"\0") else iter(())
 
 

@@ -18,6 +18,7 @@ from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
 from raftsched.state.queries.search.executions import chain
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.cursors import seek_before
 from raftsched.store.jobs.dependency_rows import Ended, Instance, InstanceState, Outcome
 from raftsched.v1.explain_pb2 import Explanation
 
@@ -52,7 +53,7 @@ def open_instance_ms(ctx: ExplainContext, job: JobRecord, before_ms: int = keys.
     """
     view, packed_job = ctx.view, keys.pack_id(job.id)
     cursor = view.cursor(view.tables.waits)
-    if not (cursor.prev() if cursor.set_range(packed_job + keys.pack_id(before_ms)) else cursor.last()):
+    if not seek_before(cursor, packed_job + keys.pack_id(before_ms)):
         return 0
     instance = cursor.key()[keys.WAIT_INSTANCE]
     value = view.get(view.tables.waits, packed_job + instance) if instance else None

@@ -29,6 +29,7 @@ from raftsched.state.rules.occurrences import overlap_queue
 from raftsched.state.rules.replacement import retired
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.cursors import seek_before
 from raftsched.store.environment import Reader
 from raftsched.store.jobs.backfill_rows import CHUNK, BackfillRow, backfill_key, id_of, of_job, ticks_key
 from raftsched.store.meta import meta_keys
@@ -195,8 +196,7 @@ def _check_job(
 def _running_backfill(context: ApplyContext, packed_job: bytes) -> tuple[int, BackfillRow] | None:
     """Returns the id and the row of the job's running backfill. Only its newest backfill can be running."""
     cursor = context.writer.cursor(context.tables.backfills)
-    found = cursor.set_range(of_job(packed_job, keys.MAX_ID))
-    if not (cursor.prev() if found else cursor.last()) or not cursor.key().startswith(
+    if not seek_before(cursor, of_job(packed_job, keys.MAX_ID)) or not cursor.key().startswith(
         of_job(packed_job)[: -keys.ID_BYTES]
     ):
         return None

@@ -22,6 +22,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import Reclaimed
 from raftsched.state.scheduler.limits import handler_slot, key_slot, queue_slot, tenant_slot
 from raftsched.store import keys, rows
+from raftsched.store.cursors import seek_before
 from raftsched.store.files import large_values
 from raftsched.store.jobs import job_table, profile_rows
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
@@ -130,7 +131,7 @@ def _beginning(context: ApplyContext, number: int) -> SweepRow:
         return SweepRow(number, keys.NO_EXECUTION, keys.pack_id(context.state.executions))
     first, end = phase.key_range
     cursor = context.writer.cursor(table)
-    has_rows = cursor.prev() if cursor.set_range(end) else cursor.last()
+    has_rows = seek_before(cursor, end)
     return SweepRow(number, first, cursor.key() if has_rows else b"")
 
 

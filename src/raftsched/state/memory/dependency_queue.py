@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from raftsched.store import keys
+from raftsched.store.cursors import seek_before
 from raftsched.store.jobs.declarations import queued_dependency_work
 from raftsched.store.jobs.dependency_rows import EDGES_RECURRING, Work, WorkKind
 from raftsched.store.writer import Writer
@@ -173,7 +174,6 @@ class DependencyQueue:
 
     def _after_last(self) -> int:
         cursor = self._writer.cursor(self._table)
-        found = cursor.set_range(keys.pack_id(1))
-        if (cursor.prev() if found else cursor.last()) and cursor.key().startswith(keys.NO_JOB):
+        if seek_before(cursor, keys.pack_id(1)) and cursor.key().startswith(keys.NO_JOB):
             return keys.unpack_id(cursor.key()[keys.ID_BYTES :]) + 1
         return 1

@@ -27,7 +27,7 @@ from raftsched.state.memory.catalog import Catalog, Schedule
 from raftsched.state.memory.next_ticks import NextTicks
 from raftsched.state.memory.tick_versions import TickTableVersions
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.cursors import first_keys
+from raftsched.store.cursors import first_keys, seek_before
 from raftsched.store.jobs.declarations import with_prefix
 from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.writer import Writer
@@ -543,8 +543,7 @@ class Timetable:
 
     def _read_latest(self, until_ms: int) -> tuple[int, int, int] | None:
         cursor = self._cursor
-        found = cursor.set_range(keys.tick(self._schedule, until_ms + 1))
-        if not (cursor.prev() if found else cursor.last()):
+        if not seek_before(cursor, keys.tick(self._schedule, until_ms + 1)):
             return None
         schedule, latest_ms = keys.unpack_tick(cursor.key())
         if schedule != self._schedule:
@@ -564,5 +563,4 @@ def _runs_low_ms(last_but_one_ms: int, last_ms: int) -> int:
 
 def _seek_last(cursor: lmdb.Cursor[bytes], schedule: int) -> bool:
     """Moves the cursor to the schedule's last tick. Returns False if the schedule has none."""
-    found = cursor.set_range(keys.tick(schedule + 1, 0))
-    return (cursor.prev() if found else cursor.last()) and keys.unpack_tick(cursor.key())[0] == schedule
+    return seek_before(cursor, keys.tick(schedule + 1, 0)) and keys.unpack_tick(cursor.key())[0] == schedule

@@ -13,6 +13,7 @@ from raftsched.state.queries.jobs import JobRecord, jitter_of
 from raftsched.state.queries.occurrences import queued_ms
 from raftsched.state.queries.pages import Page
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.cursors import seek_before
 from raftsched.store.environment import View, level_of
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import lineage
@@ -44,7 +45,7 @@ def list_backfills(view: View, jobs: Iterable[int], *, before: int | None, limit
 def _newest_first(view: View, job: int, before: int) -> Iterator[BackfillRecord]:
     packed_job = keys.pack_id(job)
     cursor = view.cursor(view.tables.backfills)
-    found = cursor.prev() if cursor.set_range(of_job(packed_job, before)) else cursor.last()
+    found = seek_before(cursor, of_job(packed_job, before))
     while found and cursor.key().startswith(of_job(packed_job)[: -keys.ID_BYTES]):
         record = get_backfill(view, id_of(cursor.key()))
         if record is None:

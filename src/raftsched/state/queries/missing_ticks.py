@@ -8,6 +8,7 @@ from collections.abc import Iterable
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.store import keys, rows
+from raftsched.store.cursors import seek_before
 from raftsched.store.environment import View
 from raftsched.store.jobs import job_table
 from raftsched.store.meta import meta_keys, meta_rows
@@ -56,7 +57,7 @@ def _recurring(view: View, jobs: Iterable[int]) -> list[tuple[int, rows.JobRow]]
 
 def _last_tick_ms(view: View, schedule: int) -> int:
     cursor = view.cursor(view.tables.ticks)
-    if not (cursor.prev() if cursor.set_range(keys.tick(schedule + 1, 0)) else cursor.last()):
+    if not seek_before(cursor, keys.tick(schedule + 1, 0)):
         return 0
     owner, tick_ms = keys.unpack_tick(cursor.key())
     return tick_ms if owner == schedule else 0

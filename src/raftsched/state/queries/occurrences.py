@@ -28,7 +28,7 @@ from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.state.queries.search.executions import chain
 from raftsched.state.queries.search.progress import Found
 from raftsched.store import keys, rows
-from raftsched.store.cursors import heads_with_prefix, rows_beyond
+from raftsched.store.cursors import heads_with_prefix, rows_beyond, seek_before
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader, beyond_gap
 from raftsched.store.jobs.declarations import with_prefix
@@ -198,8 +198,7 @@ class _OccurrenceScan:
     def _out_of_order(self) -> Iterator[tuple[int, int, int, bytes]]:
         prefix = keys.extra(self._packed_job, keys.EXTRA_OUT_OF_ORDER)
         cursor = self._view.cursor(self._view.tables.extras)
-        found = cursor.set_range(prefix + keys.pack_id(self._before_ms))
-        found = cursor.prev() if found else cursor.last()
+        found = seek_before(cursor, prefix + keys.pack_id(self._before_ms))
         while found and cursor.key().startswith(prefix):
             time_ms, execution = keys.unpack_pair(cursor.key()[len(prefix) :])
             if time_ms < self._start_ms:

@@ -7,6 +7,7 @@ from raftsched.model.errors import StoreCorrupt
 from raftsched.state.queries.jobs import ListedJob, get_listed_job
 from raftsched.state.queries.pages import PAGE_MAX_BYTES, Page
 from raftsched.store import id_columns, keys
+from raftsched.store.cursors import seek_before
 from raftsched.store.environment import View
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.declarations import workflow_size
@@ -24,7 +25,7 @@ class NodeRecord:
 def newest_workflows(view: View, before: int) -> Iterator[tuple[int, bytes | None]]:
     """Yields the workflow ids under `before`, newest first, each with its first remaining job's row or None."""
     cursor = view.cursor(view.tables.workflows)
-    while cursor.prev() if cursor.set_range(keys.pack_id(before)) else cursor.last():
+    while seek_before(cursor, keys.pack_id(before)):
         before = keys.unpack_id(cursor.key()[: keys.ID_BYTES])
         end = keys.pack_id(before + (workflow_size(view, before) or 0))
         packed_job, job_row = next(job_table.scan(view, keys.pack_id(before)), (end, None))

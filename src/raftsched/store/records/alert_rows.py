@@ -9,6 +9,7 @@ from itertools import takewhile
 
 from raftsched.model.alerts import subject_of
 from raftsched.store import keys
+from raftsched.store.cursors import seek_before
 from raftsched.store.environment import Reads
 from raftsched.v1.alert_pb2 import Alert, AlertChannel
 
@@ -119,7 +120,7 @@ def scan(reads: Reads, prefix: bytes, after: bytes = b"") -> Iterator[tuple[byte
 def scan_back(reads: Reads, prefix: bytes, before: int = keys.MAX_ID) -> Iterator[tuple[bytes, bytes]]:
     """Yields the numbered rows with this prefix in descending order, starting below the number `before`."""
     cursor = reads.cursor(reads.tables.alerts)
-    if cursor.prev() if cursor.set_range(prefix + keys.pack_id(before)) else cursor.last():
+    if seek_before(cursor, prefix + keys.pack_id(before)):
         yield from takewhile(lambda row: row[0].startswith(prefix), cursor.iterprev())
 
 

@@ -10,6 +10,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.rules.occurrences import overlap_queue, ran_ahead
 from raftsched.store import keys, rows
+from raftsched.store.cursors import seek_before
 from raftsched.store.executions.table import beyond_gap
 from raftsched.v1 import execution_pb2
 
@@ -103,7 +104,7 @@ def _retract_skips(context: ApplyContext, timetable: Timetable, packed_job: byte
     table = context.tables.skipped
     for _ in range(AT_ONCE):
         cursor = context.writer.cursor(table)
-        found = cursor.prev() if cursor.set_range(packed_job + keys.LAST_ID) else cursor.last()
+        found = seek_before(cursor, packed_job + keys.LAST_ID)
         if not found or not cursor.key().startswith(packed_job):
             return True
         key, skipped = cursor.key(), rows.SkippedRow.unpack(cursor.value())

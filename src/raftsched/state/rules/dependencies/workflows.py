@@ -10,6 +10,7 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.cursors import seek_before
 from raftsched.store.jobs import job_table
 from raftsched.store.jobs.declarations import workflow_size
 
@@ -68,8 +69,7 @@ def job_removed(context: ApplyContext, job: int) -> int | None:
     """
     table = context.tables.workflows
     cursor = context.writer.cursor(table)
-    found = cursor.set_range(keys.pack_id(job + 1))
-    if not (cursor.prev() if found else cursor.last()):
+    if not seek_before(cursor, keys.pack_id(job + 1)):
         return None
     # The cursor is on the last row of the newest workflow whose id is at most the job's id.
     key = cursor.key()[: keys.ID_BYTES]

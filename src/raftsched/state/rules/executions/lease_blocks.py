@@ -16,6 +16,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.scheduler.queue_meters import Flow
 from raftsched.store import arrays, keys, rows
 from raftsched.store.arrays import Ints
+from raftsched.store.cursors import seek_before
 from raftsched.store.executions import lease_rows
 from raftsched.store.executions.batch import ExecutionBatch
 
@@ -36,7 +37,7 @@ def newest(
     if not leased_ms:
         return []
     cursor, prefix = context.writer.cursor(context.tables.leases), keys.pack_id(session)
-    has_row = cursor.prev() if cursor.set_range(keys.pack_id(session + 1)) else cursor.last()
+    has_row = seek_before(cursor, keys.pack_id(session + 1))
     blocks = []
     for key, value in islice(cursor.iterprev(), count) if has_row else ():
         if not key.startswith(prefix):

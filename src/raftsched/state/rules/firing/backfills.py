@@ -10,7 +10,7 @@ from itertools import islice
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.jobs import completed_pause, operation_queue
 from raftsched.store import id_columns, keys
-from raftsched.store.cursors import first_keys
+from raftsched.store.cursors import first_keys, seek_before
 from raftsched.store.jobs.backfill_rows import (
     BackfillRow,
     backfill_key,
@@ -74,8 +74,7 @@ def exclude_ticks(context: ApplyContext, number: int, ticks_ms: set[int]) -> int
     while left:
         latest_ms = max(left)
         cursor = writer.cursor(table)
-        found = cursor.set_range(ticks_key(number, latest_ms + 1))
-        if not (cursor.prev() if found else cursor.last()) or not cursor.key().startswith(prefix):
+        if not seek_before(cursor, ticks_key(number, latest_ms + 1)) or not cursor.key().startswith(prefix):
             break
         key, column = cursor.key(), id_columns.unpack_ids(cursor.value())
         kept = [tick_ms for tick_ms in column if tick_ms not in left]

@@ -6,6 +6,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.bulk_kinds import scan_length
 from raftsched.model.errors import BulkActionNotFound, IdempotencyConflict
 from raftsched.store import keys
+from raftsched.store.cursors import seek_before
 from raftsched.store.environment import Reader, View
 from raftsched.store.jobs import bulk_rows
 from raftsched.v1 import bulk_pb2
@@ -48,7 +49,7 @@ def action_of_request(reader: Reader, request_id: str, fingerprint: bytes) -> in
 def newest_first(view: View, below: int = keys.MAX_ID) -> Iterator[int]:
     """Yields the ids of the stored actions that are less than `below`, newest first."""
     cursor = view.cursor(view.tables.bulk_actions)
-    if cursor.prev() if cursor.set_range(bulk_rows.action(below)) else cursor.last():
+    if seek_before(cursor, bulk_rows.action(below)):
         yield from map(bulk_rows.id_of, cursor.iterprev(values=False))
 
 

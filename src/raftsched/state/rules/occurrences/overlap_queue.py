@@ -10,7 +10,7 @@ from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.jobs import completed_pause, operation_queue
 from raftsched.store import keys, rows
-from raftsched.store.cursors import heads_with_prefix
+from raftsched.store.cursors import heads_with_prefix, seek_before
 from raftsched.store.files import large_values
 from raftsched.store.jobs import movable_payloads
 from raftsched.store.writer import has_at_least
@@ -88,11 +88,8 @@ def add(
     """Appends an occurrence to the queue, and returns its sequence number."""
     end = keys.after_prefix(keys.extra(packed_job, keys.EXTRA_WAITING)) or b""
     cursor = context.writer.cursor(context.tables.extras)
-    found = cursor.set_range(end)
     place = 1
-    if (cursor.prev() if found else cursor.last()) and cursor.key().startswith(
-        keys.extra(packed_job, keys.EXTRA_WAITING)
-    ):
+    if seek_before(cursor, end) and cursor.key().startswith(keys.extra(packed_job, keys.EXTRA_WAITING)):
         place = keys.unpack_id(cursor.key()[-keys.ID_BYTES :]) + 1
     if payload is not None:
         cause |= rows.OWN_PAYLOAD

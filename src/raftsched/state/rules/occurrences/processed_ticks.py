@@ -7,6 +7,7 @@ because a negative jitter offset (`jitter_around`) fires a tick early.
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.occurrences import overlap_queue, ran_ahead
 from raftsched.store import keys, rows
+from raftsched.store.cursors import seek_before
 from raftsched.v1 import execution_pb2
 
 # The most executions that are read, newest first, to find the job's last scheduled execution.
@@ -70,8 +71,7 @@ def last_processed_ms(context: ApplyContext, packed_job: bytes, job_row: bytes) 
         # The clock was rewound, and has not yet reached the time that it showed before. Skips of ticks that cannot be
         # due yet were recorded while it was ahead, and are ignored.
         end_ms = context.now_ms + context.catalog.profile(job_row[rows.JOB_PROFILE]).early_ms + 1
-    found_later = cursor.set_range(packed_job + keys.pack_id(end_ms))
-    if (cursor.prev() if found_later else cursor.last()) and cursor.key()[: keys.ID_BYTES] == packed_job:
+    if seek_before(cursor, packed_job + keys.pack_id(end_ms)) and cursor.key()[: keys.ID_BYTES] == packed_job:
         processed_ms = max(processed_ms, min(end_ms - 1, rows.SkippedRow.unpack(cursor.value()).last_scheduled_for_ms))
     return processed_ms
 

@@ -9,6 +9,7 @@ from raftsched.state.memory.ticks import Timetable
 from raftsched.state.rules import expiry
 from raftsched.state.rules.metrics import event_counters
 from raftsched.store import keys, rows
+from raftsched.store.cursors import seek_before
 from raftsched.v1 import execution_pb2
 
 
@@ -30,8 +31,7 @@ def record(
     table = context.tables.skipped
     key = packed_job + keys.pack_id(first_ms)
     cursor = context.writer.cursor(table)
-    found = cursor.set_range(key)
-    if (cursor.prev() if found else cursor.last()) and cursor.key()[: keys.ID_BYTES] == packed_job:
+    if seek_before(cursor, key) and cursor.key()[: keys.ID_BYTES] == packed_job:
         before = rows.SkippedRow.unpack(cursor.value())
         last_before_ms = before.last_scheduled_for_ms
         # The previous range is extended only if it ends at a tick that is still in the tick table. Any other end time
