@@ -34,7 +34,7 @@ _Keys = NDArray[Any]
 # A leaf's row for an id whose value lies on overflow pages; see pages.py.
 _LEAF_ROW = np.dtype([("size", "=u4"), ("flags", "=u2"), ("key_bytes", "=u2"), ("key", ">i8"), ("page", "=i8")])
 _PAGE_HEAD = np.dtype([("number", "=i8"), ("pad", "=u2"), ("kind", "=u2"), ("list_end", "=u2"), ("rows_start", "=u2")])
-# The leaves of this many keys are searched together. That bounds the memory, and lets the disk start early.
+# The pages of this many keys are searched together. That bounds the memory, and lets the disk start early.
 _KEYS_AT_ONCE = 512
 
 
@@ -118,8 +118,7 @@ class Prefetcher:
             # Pages that the open transaction has changed are in memory, so the latest commit has all that matter.
             root = max(pages.roots(), key=lambda one: one.commit)
             leaves = _descend(pages, pages.find(root.main_table, table.encode()), wanted, leaves_ahead)
-            for start in range(0, len(wanted), _KEYS_AT_ONCE) if large_values else ():
-                part = slice(start, start + _KEYS_AT_ONCE)
+            for part in _parts(wanted) if large_values else ():
                 pages.advise(_first_pages(pages, leaves[part], wanted[part]).tolist())
 
 
@@ -141,46 +140,62 @@ def _descend(pages: Pages, table: bytes, wanted: _Keys, leaves_ahead: int) -> In
     # Each key's page on the current level.
     numbers = np.full(len(wanted), top, np.int64)
     for levels_below in reversed(range(depth - 1)):
-        ahead = []
-        for start, stop in arrays.runs(numbers):
-            children, bounds = _branch(pages, numbers.item(start), wanted.dtype)
-            positions = bounds.searchsorted(wanted[start:stop], "right")
-            numbers[start:stop] = children[positions]
-            if leaves_ahead and not levels_below:
-                ahead += [children[at + 1 : at + 1 + leaves_ahead] for at in positions.tolist()]
-        pages.advise(arrays.distinct(np.concatenate((numbers, *ahead))).tolist())
+        for part in _parts(wanted):
+            branches = _Rows(pages, numbers[part], BRANCH, _branch_row(wanted.dtype))
+            # A branch's first row has no key, and covers all keys below the second.
+            places = branches.last_where(np.less_equal, wanted[part], branches.first)
+            found = branches.at(places + np.arange(1 if levels_below else 1 + leaves_ahead)[:, np.newaxis])
+            children = found["high_bits"].astype(np.int64) << 32 | found["low_bits"]
+            numbers[part] = children[0]
+            pages.advise(arrays.distinct(children.ravel()).tolist())
     return numbers
+
+
+def _parts(wanted: _Keys) -> list[slice]:
+    return [slice(start, start + _KEYS_AT_ONCE) for start in range(0, len(wanted), _KEYS_AT_ONCE)]
 
 
 def _first_pages(pages: Pages, leaves: Ints, wanted: _Keys) -> Ints:
     """Returns the first overflow pages of these keys' values, and of the rows after them, on which a delete ends.
 
-    `leaves` has each key's leaf. A fair lease takes only a few keys from each leaf, so one binary search covers all.
+    `leaves` has each key's leaf.
     """
-    numbers = arrays.distinct(leaves)
-    data = pages.joined(numbers.tolist(), padding=_LEAF_ROW.itemsize)
-    starts, ids = numbers.searchsorted(leaves) * pages.page_bytes, arrays.ints(wanted)
-    heads = _at(data, starts, _PAGE_HEAD)
-    if np.count_nonzero((heads["number"] != leaves) | (heads["kind"] != LEAF)):
-        raise LookupError("a page does not belong to its tree")
-    offsets = np.frombuffer(data, np.uint16)
-    # Positions in `offsets`: of each leaf's last row, and of its last row so far whose key is below the wanted one.
-    last = (starts + heads["list_end"]) // offsets.itemsize - 1
-    below = (starts + _PAGE_HEAD.itemsize) // offsets.itemsize - 1
-    for bit in reversed(range(int((last - below).max()).bit_length())):
-        tried = np.minimum(below + (1 << bit), last)
-        below = np.where(_at(data, starts + offsets[tried], _LEAF_ROW)["key"] < ids, tried, below)
-    own, following = (_at(data, starts + offsets[np.minimum(below + step, last)], _LEAF_ROW) for step in (1, 2))
-    exists = own["key"] == ids
-    found = [rows["page"][exists & (rows["flags"] == VALUE_ON_OWN_PAGES)] for rows in (own, following)]
+    rows = _Rows(pages, leaves, LEAF, _LEAF_ROW)
+    below = rows.last_where(np.less, wanted, rows.first - 1)
+    own, following = rows.at(below + 1), rows.at(below + 2)
+    exists = own["key"] == wanted
+    found = [one["page"][exists & (one["flags"] == VALUE_ON_OWN_PAGES)] for one in (own, following)]
     return arrays.distinct(np.concatenate(found))
 
 
-def _branch(pages: Pages, number: int, key: np.dtype[Any]) -> tuple[Ints, _Keys]:
-    """Returns the children of a branch page, and the lowest key of each child but the first."""
-    (page, offsets), row = pages.tree_page(number, BRANCH), _branch_row(key)
-    found = _at(page + bytes(row.itemsize), np.frombuffer(offsets, np.uint16), row)
-    return arrays.ints(found["high_bits"]) << 32 | arrays.ints(found["low_bits"]), found["key"][1:]
+class _Rows:
+    """The rows of one page for each key. Scattered keys hardly share a page, so one binary search covers all pages.
+
+    A *place* names a row, by the position of its offset among all 16-bit numbers of the joined pages.
+    """
+
+    def __init__(self, pages: Pages, of_each: Ints, kind: int, row: np.dtype[Any]) -> None:
+        numbers = arrays.distinct(of_each)
+        self._data, self._row = pages.joined(numbers.tolist(), padding=row.itemsize), row
+        self._starts = numbers.searchsorted(of_each) * pages.page_bytes
+        heads = _at(self._data, self._starts, _PAGE_HEAD)
+        if np.count_nonzero((heads["number"] != of_each) | (heads["kind"] != kind)):
+            raise LookupError("a page does not belong to its tree")
+        self._offsets = np.frombuffer(self._data, np.uint16)
+        # The places of the first and the last row in each key's page.
+        self.first: Ints = (self._starts + _PAGE_HEAD.itemsize) // self._offsets.itemsize
+        self._last = (self._starts + heads["list_end"]) // self._offsets.itemsize - 1
+
+    def at(self, places: Ints) -> Records:
+        """Returns the rows at these places, or the page's last row for a place beyond it."""
+        return _at(self._data, self._starts + self._offsets[np.minimum(places, self._last)], self._row)
+
+    def last_where(self, compare: np.ufunc, wanted: _Keys, places: Ints) -> Ints:
+        """Advances each place to the last row for which `compare(its key, the wanted key)` holds."""
+        for bit in reversed(range(int((self._last - places).max()).bit_length())):
+            tried = np.minimum(places + (1 << bit), self._last)
+            places = np.where(compare(self.at(tried)["key"], wanted), tried, places)
+        return places
 
 
 def _at(data: bytes, offsets: NDArray[Any], row: np.dtype[Any]) -> Records:
