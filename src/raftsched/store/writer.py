@@ -128,7 +128,7 @@ class Writer:
         """Returns the values in the requested order. Raises ImpossibleState if a key does not exist."""
         found = self.get_each(table, wanted)
         if not all(found) and None in found:
-            name = next(name for name in TABLE_NAMES if getattr(self.tables, name) is table)
+            name = self._name_of(table)
             raise ImpossibleState(f"{found.count(None)} rows are missing that others refer to, in the table {name}")
         return cast("list[bytes]", found)
 
@@ -146,11 +146,15 @@ class Writer:
 
         return Prefetcher(self._store.path / "data.mdb")
 
-    def prefetching(self, name: str, ids: Ints) -> AbstractContextManager[None]:
-        """Wraps the reads or deletes of these ids in the named table, which may have large values; see prefetch.py."""
+    def prefetching(self, table: lmdb._Database, ids: Ints) -> AbstractContextManager[None]:
+        """Wraps the reads or deletes of these ids in a table that may have large values; see prefetch.py."""
         if ids.size == 1:
             return nullcontext()
-        return self.prefetcher.batch(name, ids, large_values=self._has_large_values(getattr(self.tables, name)))
+        return self.prefetcher.batch(self._name_of(table), ids, large_values=self._has_large_values(table))
+
+    def _name_of(self, table: lmdb._Database) -> str:
+        """Returns the table's name on disk, which may differ from its name in the code."""
+        return TABLE_NAMES[self._tags[table][0]]
 
     def entries(self, table: lmdb._Database) -> int:
         """Returns the number of rows in a table, in constant time."""

@@ -50,7 +50,9 @@ Deferred = dict[bytes, bytes] | None
 def batch(context: ApplyContext, jobs: Sequence[int]) -> Iterator[dict[bytes, bytes]]:
     """Wraps the deletes of some of these jobs, which share the fixed cost of removing executions."""
     deferred: dict[bytes, bytes] = {}
-    with context.writer.prefetching("payloads", arrays.ints([job for job in jobs if job <= context.state.jobs])):
+    with context.writer.prefetching(
+        context.tables.payloads, arrays.ints([job for job in jobs if job <= context.state.jobs])
+    ):
         yield deferred
     if deferred:
         _remove_executions(context, deferred)

@@ -197,7 +197,7 @@ def _payloads(context: ApplyContext, taken: ExecutionBatch) -> list[bytes]:
     order = arrays.stable_order(jobs := taken["job"])
     places = order.copy()
     places[order] = np.arange(order.size)
-    with writer.prefetching("payloads", jobs):
+    with writer.prefetching(writer.tables.payloads, jobs):
         found = writer.get_each(tables.payloads, arrays.as_keys(jobs[order]))
     payloads = [*id_columns.picked(cast("list[bytes]", found), places.tolist())]
     has_own = taken.causes & rows.OWN_PAYLOAD != 0

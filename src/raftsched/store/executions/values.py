@@ -87,5 +87,5 @@ def read(reads: Reads, reference: Reference) -> bytes:
 
 def delete(writer: Writer, references: Iterable[Reference]) -> None:
     if piece_keys := [key for reference in references for key in reference.piece_keys()]:
-        with writer.prefetching("execution_values", arrays.unpack(b"".join(piece_keys))):
+        with writer.prefetching(writer.tables.execution_values, arrays.unpack(b"".join(piece_keys))):
             writer.delete_many(writer.tables.execution_values, piece_keys)

@@ -216,7 +216,7 @@ class HeadLog:
             end = numbers.stop
         if end > self._first_row:
             merged = np.arange(self._first_row, end, dtype=np.int64)
-            with writer.prefetching("head_log", merged):
+            with writer.prefetching(writer.tables.head_log, merged):
                 writer.delete_adjacent(writer.tables.head_log, arrays.as_keys(merged))
             self._begin_tail(self._tail if end <= self._last_row else b"")
             self._first_row, self._last_row = end, max(end, self._last_row)
@@ -226,7 +226,7 @@ class HeadLog:
 def _write_pages(writer: Writer, heads: Heads) -> None:
     """Writes the heads of those jobs that still exist into their pages."""
     if heads.jobs.size:
-        with writer.prefetching("job_heads", heads.jobs):
+        with writer.prefetching(writer.tables.job_heads, heads.jobs):
             pages = Pages(writer, heads.jobs)
         if False in (exists := pages.has_entry).tobytes():
             _write_pages(writer, Heads(heads.jobs[exists], heads.entries[exists]))
@@ -237,7 +237,7 @@ def _write_pages(writer: Writer, heads: Heads) -> None:
 def _read_rows(reader: Reader, numbers: range) -> list[bytes]:
     wanted = np.arange(numbers.start, numbers.stop, dtype=np.int64)
     # A starting node reads the whole log, whose rows lie all over the file.
-    with reader.prefetching("head_log", wanted) if isinstance(reader, Writer) else nullcontext():
+    with reader.prefetching(reader.tables.head_log, wanted) if isinstance(reader, Writer) else nullcontext():
         found = [row for key in arrays.as_keys(wanted) if (row := reader.get(reader.tables.head_log, key))]
     if len(found) != len(numbers):
         raise StoreCorrupt(f"the log of the jobs' heads lacks {len(numbers) - len(found)} rows")

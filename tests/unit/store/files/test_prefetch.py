@@ -54,7 +54,7 @@ class Disk:
 
     def overflow_pages_for(self, jobs: list[int]) -> list[bytes]:
         self._pages = []
-        with self.writer.prefetching("payloads", arrays.ints(jobs)):
+        with self.writer.prefetching(self.store.tables.payloads, arrays.ints(jobs)):
             self.read_bytes += 1 << 20
         return [page for page in self._pages if page[10] not in (1, 2)]
 

@@ -4,17 +4,19 @@ import gc
 import random
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
-from itertools import pairwise
+from itertools import count, pairwise
 from pathlib import Path
 
 import numpy as np
 import pytest
 
+from raftsched.common import system
 from raftsched.model import levels
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store import arrays, keys
 from raftsched.store.checksums import coverage
 from raftsched.store.environment import Store
+from raftsched.store.files import prefetch
 from raftsched.store.formats import format_of_level
 from raftsched.store.jobs import head_log, job_table
 from raftsched.store.jobs.head_index import Run
@@ -146,6 +148,21 @@ def test_the_busy_jobs_of_a_store_that_has_shrunk_leave_the_log(store: Store) ->
     for _ in range(3):
         fire(writer, scattered)
     assert not logged_rows(writer)
+
+
+def test_a_start_prefetches_a_log_that_comes_from_the_disk(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(head_log, "MOST_RUN_ROWS", prefetch.FEWEST_IDS)
+    monkeypatch.setattr(head_log, "STEPS_PER_MERGE", 1 << 20)
+    append(writer := Writer(store), 1, FEWEST_JOBS)
+    for _ in range(100):
+        fire(writer, [*range(1, FEWEST_JOBS, 100)])
+    store.commit()
+    store.abort()
+    advised: list[int] = []
+    monkeypatch.setattr(system, "disk_read_bytes", count(step=1 << 20).__next__)
+    monkeypatch.setattr(system, "prefetch", lambda _descriptor, offset, _size: advised.append(offset))
+    assert job_table.log_of(Writer(store))
+    assert advised
 
 
 def test_a_missing_row_is_corruption(store: Store) -> None:

@@ -95,7 +95,7 @@ def remove_closed_jobs(
     profiles = arrays.ints([int.from_bytes(job_row[rows.JOB_PROFILE]) for job_row in job_rows])
     settings = context.catalog.columns(profiles).settings()
     context.feed.jobs(event_pb2.EVENT_TYPE_JOB_DELETED, packed_jobs, settings)
-    with context.writer.prefetching("payloads", arrays.unpack(b"".join(packed_jobs))):
+    with context.writer.prefetching(context.tables.payloads, arrays.unpack(b"".join(packed_jobs))):
         _remove_prefixed(context, context.tables.payloads, packed_jobs)
     outdating.forget(context, packed_jobs)
     standing_rows.forget(context.writer, packed_jobs)
