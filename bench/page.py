@@ -533,6 +533,21 @@ def size_budget() -> str:
 
 
 @block
+def pythons() -> str:
+    result = read("pythons.json")
+    cells: dict[str, list[str]] = {}
+    for row in result["rows"]:
+        own = cells.setdefault(row["python"], [])
+        for name in ("elapsed_us", "node_cpu_us"):
+            low, usual, high = row["ratios"][name]
+            is_first = len(cells) == 1
+            own.append(f"{number(row['cost'][name])} µs" if is_first else f"{usual:.2f}× ({low:.2f}–{high:.2f})")
+    head = ("Python", "A lone send: time", "Its node CPU", "A job in a burst: time", "Its node CPU")
+    rows = [(python, *own) for python, own in cells.items()]
+    return table("pythons.json", [result], head, rows, f" The first row is Debian's; {result['rounds']} rounds.")
+
+
+@block
 def long_commands() -> str:
     header, *cases = read_lines("longest_applies.jsonl")
     titles = {

@@ -3,11 +3,12 @@
     python -m bench.schedule_costs [--count N] [--out FILE]
 
 * An import of --count schedules, and the same again, beside `create_many` of the same jobs on a node of its own.
-* Single calls beside sends, on the node with those schedules and 10,000 dead letters. They take turns in --rounds
-  rounds. Through the outbox, each has a transaction of its own in SQLite, and a relay sends it at once.
+* Single calls beside sends, and an edit beside the update of a plain job, on the node with those schedules and 10,000
+  dead letters. They take turns in --rounds rounds. Through the outbox, each has a transaction of its own in SQLite, and
+  a relay sends it at once.
 * The same with a backlog, which the relay sends together. These rows have no limit: a node creates jobs by columns,
   but edits and removes schedules one by one.
-* The list of one user's two schedules, among 1,000 and among --count.
+* The list of one user's two schedules, among --count and in turns among 1,000 on another node.
 
 Each row has the elapsed time and the node's CPU time for one item, and the same for the row that it is compared with.
 The exit code is 1 if a ratio of either time exceeds its `limit`.
@@ -21,20 +22,18 @@ import sys
 import tempfile
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from statistics import fmean, median
+from statistics import fmean
 from typing import Any
 
 import sqlalchemy as sql
 
 from bench.support.machine import OUT, describe_run
-from bench.support.measure import read_process
+from bench.support.meter import Meter, medians, one_node
 from raftsched.client import JobSpec, LimitScope, PermanentError, SyncClient, Worker
 from raftsched.outbox.sqlalchemy import Outbox
-from tests.cluster.harness import Cluster
 
 ZONES = ("Europe/Berlin", "America/New_York", "Asia/Tokyo", "UTC")
 CALLS, TURN_JOBS = 200, 100_000
@@ -55,34 +54,15 @@ def name_of(number: int) -> str:
     return f"{number // 2}/{number % 2}"
 
 
-class Meter:
-    def __init__(self, cluster: Cluster) -> None:
-        self._pid, self.addresses = cluster.nodes[1].pid, (cluster.addresses[1],)
-
-    def of(self, count: int, work: Callable[[], object]) -> dict[str, float]:
-        began_s, cpu_s = time.monotonic(), read_process(self._pid).cpu_s
-        work()
-        used = {"elapsed_us": time.monotonic() - began_s, "node_cpu_us": read_process(self._pid).cpu_s - cpu_s}
-        return {name: round(used_s / count * 1e6, 1) for name, used_s in used.items()}
-
-    def of_each(self, call: Callable[[int], object], numbers: Sequence[int], then: Callable[[], object] = int) -> Any:
-        return self.of(len(numbers), lambda: ([*map(call, numbers)], then()))
-
-
-@contextmanager
-def one_node(directory: Path) -> Iterator[Meter]:
-    with closing(Cluster(directory, nodes=1, session_ttl_ms=10_000)) as cluster:
-        cluster.start()
-        yield Meter(cluster)
+def plain_job(number: int) -> JobSpec:
+    """A job like the named schedule, with arguments that are validated and encoded as the task does it."""
+    name, payload = f"plain@{name_of(number)}", remind._body.codec.encode_arguments((number,), {})
+    return JobSpec("remind", name=name, payload=payload, content_type="application/json", **timing(number))
 
 
 def create_plain(meter: Meter, numbers: range) -> dict[str, float]:
-    def spec(at: int) -> JobSpec:
-        name, payload = f"remind@{name_of(at)}", b'{"user":%d}' % at
-        return JobSpec("remind", name=name, payload=payload, content_type="application/json", **timing(at))
-
     with SyncClient(meter.addresses) as client:
-        return meter.of(len(numbers), lambda: client.create_many(map(spec, numbers)))
+        return meter.of(len(numbers), lambda: client.create_many(map(plain_job, numbers)))
 
 
 def save_all(meter: Meter, numbers: range) -> dict[str, float]:
@@ -100,9 +80,20 @@ def import_in_turns(plain: Meter, named: Meter, count: int) -> list[dict[str, fl
     ]
 
 
-def list_users(meter: Meter, count: int) -> dict[str, float]:
-    users = [at * count // 2_000 for at in range(1_000)]
-    return meter.of_each(lambda user: [*remind.schedules(f"{user}/")], users)
+def list_in_turns(small: Meter, large: Meter, count: int, rounds: int) -> list[dict[str, float]]:
+    """Returns the costs of a user's list among 1,000 schedules, which it saves first, and among `count`."""
+
+    def list_users(meter: Meter, schedules: int, first: int) -> dict[str, float]:
+        app.addresses = meter.addresses
+        users = [at * schedules // (2 * rounds * CALLS) for at in range(first, rounds * CALLS, rounds)]
+        # This call connects.
+        next(remind.schedules("0/"))
+        return meter.of_each(lambda user: [*remind.schedules(f"{user}/")], users)
+
+    app.addresses = small.addresses
+    save_all(small, range(1_000))
+    turns = [(list_users(small, 1_000, first), list_users(large, count, first)) for first in range(rounds)]
+    return [*map(medians, zip(*turns, strict=True))]
 
 
 async def add_dead_letters(count: int) -> None:
@@ -127,7 +118,7 @@ def single_calls(meter: Meter, rounds: int, database: Path) -> dict[str, dict[st
     metadata, engine = sql.MetaData(), sql.create_engine(f"sqlite:///{database}")
     outbox, later = Outbox(metadata), remind.using(delay=86_400)
     metadata.create_all(engine)
-    relay = outbox.relay(engine, app.client)
+    relay, plain = outbox.relay(engine, app.client), app.client.create_many(map(plain_job, range(rounds * CALLS)))
 
     def committed(prepared: Any) -> None:
         with engine.begin() as connection:
@@ -139,6 +130,7 @@ def single_calls(meter: Meter, rounds: int, database: Path) -> dict[str, dict[st
     direct: dict[str, Callable[[int], object]] = {
         "send": later.send,
         "schedule": lambda at: saved(at).schedule(at),
+        "update": lambda at: app.client.update(plain[at], **timing(at + 1)),
         "edit": lambda at: saved(at, 1).schedule(at),
         "unschedule": lambda at: remind.unschedule(f"new-{at}/0"),
     }
@@ -161,26 +153,24 @@ def single_calls(meter: Meter, rounds: int, database: Path) -> dict[str, dict[st
         for name, call in deferred.items():
             found[f"outbox backlog {name}"].append(meter.of_each(call, numbers, relay.hand_over))
     engine.dispose()
-    return {name: {key: median(one[key] for one in runs) for key in runs[0]} for name, runs in found.items()}
+    return {name: medians(runs) for name, runs in found.items()}
 
 
 def measure(directory: Path, count: int, rounds: int) -> list[dict[str, Any]]:
-    with one_node(directory / "few") as meter:
-        app.addresses = meter.addresses
-        save_all(meter, range(1_000))
-        few = list_users(meter, 1_000)
     with one_node(directory / "named") as meter:
         app.addresses = meter.addresses
         with one_node(directory / "plain") as other:
             plain, imported = import_in_turns(other, meter, count)
         again = save_all(meter, range(count))
-        many = list_users(meter, count)
+        with one_node(directory / "few") as other:
+            few, many = list_in_turns(other, meter, count, rounds)
         asyncio.run(add_dead_letters(min(10_000, count)))
         single = single_calls(meter, rounds, directory / "outbox.db")
     rows = [
         ("import", imported, "create_many", plain, 2),
         ("import, unchanged", again, "create_many", plain, 2),
-        *((name, single[name], "send", single["send"], 1.5) for name in ("schedule", "edit", "unschedule")),
+        *((name, single[name], "send", single["send"], 1.5) for name in ("schedule", "unschedule")),
+        ("edit", single["edit"], "update", single["update"], 1.5),
         *(
             (f"{way} {name}", single[f"{way} {name}"], f"{way} send", single[f"{way} send"], limit)
             for way, limit in (("outbox", 1.5), ("outbox backlog", None))
