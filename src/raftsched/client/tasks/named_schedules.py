@@ -81,6 +81,17 @@ class ScheduleBatch:
         self.first = first
         # Identifies the batch while it waits for a commit. The cluster never gets it.
         self.request_id = f"schedules/{id(self)}"
+        # The request for the next attempt, if `assemble` has built it.
+        self._assembled: job_pb2.ChangeSchedulesRequest | None = None
+
+    def assemble(self) -> None:
+        """Builds the request ahead, so that the node does not wait for that after the previous batch."""
+        self._assembled = self._request()
+
+    def _request(self) -> job_pb2.ChangeSchedulesRequest:
+        request = job_pb2.ChangeSchedulesRequest(namespace=self.origin.namespace, omit_jobs=self.first is not None)
+        request.changes.extend([one.change for one in self.changes])
+        return request
 
     def submit(self, sender: Sender | None) -> Sequence[job_pb2.ScheduleResult]:
         """Delivers the changes, or defers them and returns no results. None stands for the application's sender."""
@@ -104,9 +115,8 @@ class ScheduleBatch:
     async def _change(self, client: ClientPart) -> Sequence[job_pb2.ScheduleResult]:
         # The same id serves every attempt, including one that is repeated because the event loop was blocked.
         self.given_id = self.given_id or ClientRpc(client).request_id(None)
-        request = job_pb2.ChangeSchedulesRequest(namespace=self.origin.namespace, request_id=self.given_id)
-        request.omit_jobs = self.first is not None
-        request.changes.extend([one.change for one in self.changes])
+        request, self._assembled = self._assembled or self._request(), None
+        request.request_id = self.given_id
         try:
             return await change_schedules(client, request, [one.retry_source for one in self.changes])
         except RaftschedError as error:
@@ -153,6 +163,7 @@ def submit_many(
             for batch in filter(None, _batches(origin, changes, request_id, sender)):
                 before, in_flight = in_flight, None
                 if before is not None:
+                    batch.assemble()
                     before.result()
                 if len(batch.changes) < _YIELD_EVERY:
                     batch.submit(sender)
@@ -174,6 +185,7 @@ async def asubmit_many(
                 continue
             before, in_flight = in_flight, None
             if before is not None:
+                batch.assemble()
                 await before
             if not await batch.adefer(sender):
                 in_flight = asyncio.create_task(batch.adeliver())
