@@ -170,7 +170,7 @@ def measure(directory: Path, count: int, rounds: int) -> list[dict[str, Any]]:
         ("import", imported, "create_many", plain, 2),
         ("import, unchanged", again, "create_many", plain, 2),
         *((name, single[name], "send", single["send"], 1.5) for name in ("schedule", "unschedule")),
-        ("edit", single["edit"], "update", single["update"], 1.5),
+        ("edit", single["edit"], "update", single["update"], 1),
         *(
             (f"{way} {name}", single[f"{way} {name}"], f"{way} send", single[f"{way} send"], limit)
             for way, limit in (("outbox", 1.5), ("outbox backlog", None))

@@ -21,8 +21,11 @@ import sys
 import tempfile
 import time
 from collections.abc import Sequence
+from concurrent.futures import ProcessPoolExecutor
+from dataclasses import dataclass, field
+from itertools import groupby
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 from bench.support import single_sends
 from bench.support.company import START_MS, Company
@@ -48,32 +51,58 @@ OUTAGE_HOURS = frozenset([*range(3_117, 3_123), *range(6_010, 6_034)])
 Month = dict[str, Any]
 
 
-async def run(directory: Path, months: int, retention: RetentionSettings = KEEP_A_MONTH) -> list[Month]:
-    company, measured = Company(directory, retention), []
-    try:
-        for month in range(months):
-            before, cpu_s, calibrations_s = company.ended, 0.0, []
-            for hour in range(month * MONTH_HOURS, (month + 1) * MONTH_HOURS):
-                if hour in OUTAGE_HOURS:
-                    await company.stop()
-                    continue
-                await company.start(now_ms := START_MS + hour * HOUR_MS)
+@dataclass
+class _Year:
+    """The company and its measurements. They pass from process to process, while the node is down."""
+
+    company: Company
+    directory: Path
+    month_hours: int
+    months: list[Month] = field(default_factory=list)
+    # The executions that had ended before the current month, and that month's CPU time and calibrations so far.
+    ended_before: int = 0
+    cpu_s: float = 0.0
+    calibrations_s: list[float] = field(default_factory=list)
+
+    def after(self, hours: Sequence[int]) -> Self:
+        """Starts the node, runs these hours, and stops it."""
+        asyncio.run(self._run(hours))
+        return self
+
+    async def _run(self, hours: Sequence[int]) -> None:
+        await self.company.start(START_MS + hours[0] * HOUR_MS)
+        try:
+            for hour in hours:
                 began_s = time.process_time()
-                await company.run_hour(now_ms)
-                cpu_s += time.process_time() - began_s
+                await self.company.run_hour(START_MS + hour * HOUR_MS)
+                self.cpu_s += time.process_time() - began_s
                 if hour % CALIBRATE_EVERY_HOURS == 0:
-                    calibrations_s.append(_calibrate(directory))
-            executions = company.ended - before
-            costs = {
-                "executions": executions,
-                "cpu_us_per_execution": round(1e6 * cpu_s / executions, 1),
-                "relative_cpu": round((cpu_s / executions) / statistics.mean(calibrations_s), 5),
-            }
-            measured.append({"month": month + 1, **costs, **_sizes(company, directory)})
-            print(*(f"{name} {measured[-1][name]:,}" for name in ("month", *JUDGED)), sep=", ", file=sys.stderr)
-    finally:
-        await company.stop()
-    return measured
+                    self.calibrations_s.append(_calibrate(self.directory))
+                if (hour + 1) % self.month_hours == 0:
+                    self._end_month()
+        finally:
+            await self.company.stop()
+
+    def _end_month(self) -> None:
+        executions = self.company.ended - self.ended_before
+        costs = {
+            "executions": executions,
+            "cpu_us_per_execution": round(1e6 * self.cpu_s / executions, 1),
+            "relative_cpu": round((self.cpu_s / executions) / statistics.mean(self.calibrations_s), 5),
+        }
+        self.months.append(month := {"month": len(self.months) + 1, **costs, **_sizes(self.company, self.directory)})
+        self.ended_before, self.cpu_s, self.calibrations_s = self.company.ended, 0.0, []
+        print(*(f"{name} {month[name]:,}" for name in ("month", *JUDGED)), sep=", ", file=sys.stderr)
+
+
+def run(directory: Path, months: int, retention: RetentionSettings = KEEP_A_MONTH) -> list[Month]:
+    """Each start of the node gets a new process, since one that has held another node keeps a fragmented heap."""
+    year = _Year(Company(directory, retention), directory, MONTH_HOURS)
+    with ProcessPoolExecutor(1, max_tasks_per_child=1) as processes:
+        for is_down, hours in groupby(range(months * MONTH_HOURS), OUTAGE_HOURS.__contains__):
+            if not is_down:
+                year = processes.submit(year.after, [*hours]).result()
+    return year.months
 
 
 def _calibrate(directory: Path) -> float:
@@ -94,7 +123,7 @@ def _sizes(company: Company, directory: Path) -> Month:
     core = company.node.core
     core.machine.commit()
     gc.collect()
-    # glibc keeps freed memory, including that of the node before a restart, which a new process would not have.
+    # glibc keeps freed memory, such as that of the calibrations.
     ctypes.CDLL(None).malloc_trim(0)
     with core.store.read() as view:
         tables = {name: view.txn.stat(getattr(view.tables, name)) for name in TABLE_NAMES}
@@ -134,7 +163,7 @@ def main() -> int:
             periods, budget_bytes = every[single_sends.FILLING_DAYS :], single_sends.BUDGET_BYTES // scale
             measured = {"scale": scale, "budget_bytes": budget_bytes, "days": every}
         else:
-            periods = asyncio.run(run(Path(directory), arguments.months, retention))
+            periods = run(Path(directory), arguments.months, retention)
             measured = {"months": periods}
     drifts = {figure: drift_percent(periods, figure) for figure in (JUDGED_OF_SENDS if arguments.sends else JUDGED)}
     within_bound = {figure: abs(drift) <= BOUND_PERCENT for figure, drift in drifts.items()}

@@ -3,7 +3,6 @@
 Every cycle of the load divides 30 days, so that all months have the same load.
 """
 
-import gc
 import random
 from contextlib import AsyncExitStack
 from dataclasses import replace
@@ -78,11 +77,6 @@ class Company:
         self._running, self._session = None, 0
 
     async def start(self, now_ms: int) -> None:
-        """Starts the node, if it is down."""
-        if self._running is not None:
-            return
-        # A real restart never has the old node and the new one in memory together.
-        gc.collect()
         self.node, self._running = LocalNode(self._directory, now_ms, self._retention), AsyncExitStack()
         self._running.callback(self.node.core.close)
         self._running.callback(self.node.core.machine.commit)

@@ -36,7 +36,8 @@ HANDLERS, SENDERS = 10, 24
 # Tombstones are the last part of the state to reach their age limit.
 FILLING_DAYS = tombstones.KEPT_MS // DAY_MS
 # After each step's sends, the clock runs for up to this long, so that the leader can warn, survey and evict.
-_SETTLE_S = 100
+# It moves in short steps, because the leader's loop takes one slice of a survey in each, and a survey has dozens.
+_SETTLE_MS, _SETTLE_STEP_MS = 100_000, 200
 _TIMEOUT_S = 600.0
 
 
@@ -66,9 +67,10 @@ async def run(directory: Path, *, per_s: int, days: int, scale: int) -> list[dic
                 await asyncio.gather(*[_send(client, rng) for _ in range(count)])
                 sent += count
             await _run_ready(node)
-            for _ in range(_SETTLE_S // 2):
-                if node.core.machine.view().used_bytes > budget_bytes:
-                    node.move_to(node.now_ms + 2_000)
+            for _ in range(_SETTLE_MS // _SETTLE_STEP_MS):
+                if node.core.machine.view().used_bytes <= budget_bytes:
+                    break
+                node.move_to(node.now_ms + _SETTLE_STEP_MS)
             if elapsed_ms % DAY_MS == 0:
                 measured.append({"day": elapsed_ms // DAY_MS, "sends": sent, **_sizes(node, per_s / scale)})
                 print({name: one for name, one in measured[-1].items() if name != "table_bytes"}, file=sys.stderr)

@@ -1,6 +1,5 @@
 """The benchmark of a year runs its load across an outage, and compares later months with the second."""
 
-import asyncio
 from pathlib import Path
 
 import pytest
@@ -16,7 +15,7 @@ def test_the_drift_is_the_largest_deviation_from_the_second_month() -> None:
 def test_the_load_continues_after_an_outage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(year, "MONTH_HOURS", 13)
     monkeypatch.setattr(year, "OUTAGE_HOURS", {13, 14})
-    before, after = asyncio.run(year.run(tmp_path, 2))
+    before, after = year.run(tmp_path, 2)
     assert after["executions"] > TASKS_PER_HOUR
     assert after["rows"]["jobs"] == before["rows"]["jobs"] + 2 * TASKS_PER_HOUR
     assert all(after[figure] > 0 for figure in year.JUDGED)
