@@ -23,7 +23,7 @@ from raftsched.client import (
 )
 from raftsched.client.transport import stand_in
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.limits import DAY_MS, HOUR_MS
+from raftsched.model.limits import HOUR_MS
 from raftsched.model.retention import RetentionSettings
 from raftsched.state.results import Leased, Rejected
 from raftsched.store import id_columns
@@ -39,6 +39,8 @@ FAILING, FAILING_PERMANENTLY = 0.02, 0.003
 _DAY = timedelta(days=1)
 _QUEUES = ("default", "mail")
 _TIMEOUT_S = 600.0
+# The leader takes a long step of its clock for a freeze, and renews all sessions. So only short steps end a session.
+_SESSION_TTL_MS, _SHORT_STEP_MS = 10_000, 500
 
 
 class Company:
@@ -116,11 +118,14 @@ class Company:
     async def _work(self, day: int, hour: int) -> None:
         """Runs all ready executions. In the day's last hour, the worker takes a lease and dies."""
         if not self._session:
-            opened = command_pb2.OpenSession(worker=f"pod-{day}", queues=_QUEUES, ttl_ms=DAY_MS - hour * HOUR_MS)
+            opened = command_pb2.OpenSession(worker=f"pod-{day}", queues=_QUEUES, ttl_ms=_SESSION_TTL_MS)
             self._session = (await self._submit(open_session=opened)).session
         lease = command_pb2.Lease(session=self._session, queues=_QUEUES, limit=500, payload_bytes_limit=1 << 20)
         if hour == 23:
             await self._submit(lease=lease)
+            for _ in range(2 * _SESSION_TTL_MS // _SHORT_STEP_MS):
+                self.node.move_to(self.node.now_ms + _SHORT_STEP_MS)
+            assert not self.node.core.machine.sessions, "the dead worker's session has not expired"
             self._session = 0
         while self._session and any(self.node.core.machine.ready_by_queue.values()):
             leased = await self._submit(lease=lease)
