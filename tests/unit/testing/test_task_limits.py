@@ -111,10 +111,21 @@ def test_a_send_can_replace_a_limit_but_not_remove_it(
         allowed.using(**settings).prepare()
 
 
-# IOError is only another name of OSError.
-@pytest.mark.parametrize("name", ["CardDeclined", "IOError", "shop. CardDeclined"])
-def test_a_class_name_that_no_error_can_have_is_refused(name: str) -> None:
-    policy = RetryPolicy(non_retryable_errors=("ValueError", "shop.OutOfStock", name))
+@pytest.mark.parametrize(
+    ("name", "advice"),
+    [
+        ("CardDeclined", "a class with its module"),
+        ("shop. CardDeclined", "a class with its module"),
+        ("IOError", "that class as 'OSError'"),
+        ("builtins.ValueError", "that class as 'ValueError'"),
+        ("asyncio.TimeoutError", "that class as 'TimeoutError'"),
+        ("json.JSONDecodeError", "that class as 'json.decoder.JSONDecodeError'"),
+    ],
+)
+def test_a_class_name_that_no_error_can_have_is_refused(name: str, advice: str) -> None:
+    policy = RetryPolicy(non_retryable_errors=("ValueError", "shop.OutOfStock", "json.decoder.JSONDecodeError", name))
     for app, settings in ((App(), {"retry": policy}), (App(retry=policy), {})):
-        with pytest.raises(InvalidField, match=f"retry.non_retryable_errors: '{name}' matches no error; .* its module"):
+        with pytest.raises(
+            InvalidField, match=f"retry.non_retryable_errors: '{name}' matches no error; write {advice}"
+        ):
             app.task(**settings)(transfer)

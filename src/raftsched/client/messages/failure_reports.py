@@ -3,9 +3,9 @@
 A report has the error text with a shortened traceback, in at most 4 KiB, and the fields that control the retry.
 """
 
-import builtins
 import os
 import re
+import sys
 import traceback
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import timedelta
@@ -178,10 +178,20 @@ def _class_names(error_class: type) -> tuple[str, ...]:
 def require_class_names(names: Iterable[str], field: str) -> None:
     """Raises InvalidField for a name that `class_names` never returns, and that would therefore match no error."""
     for name in names:
-        is_built_in = getattr(getattr(builtins, name, None), "__qualname__", None) == name
-        if name.split() != [name] or not ("." in name or is_built_in):
+        if (found := _imported_class(name)) and name != (own := class_names(found)[0]):
+            raise InvalidField(f"{name!r} matches no error; write that class as {own!r}", field=field)
+        if name.split() != [name] or not (found or "." in name):
             problem = f"{name!r} matches no error; write a class with its module, as in shop.CardDeclined"
-            raise InvalidField(f"{problem}, or by its own name if it is built in, as in OSError", field=field)
+            raise InvalidField(problem, field=field)
+
+
+def _imported_class(name: str) -> type[BaseException] | None:
+    """Returns the exception class that the name refers to, if its package is imported and has defined it already."""
+    package, *path = name.split(".") if "." in name else ("builtins", name)
+    found = sys.modules.get(package)
+    for part in path:
+        found = getattr(found, part, None)
+    return found if isinstance(found, type) and issubclass(found, BaseException) else None
 
 
 def _ms(delay: timedelta | float) -> int:

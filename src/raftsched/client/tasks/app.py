@@ -150,8 +150,9 @@ class TaskApp(Origin):
 
             app.schedule_many(remind.recurring(row.name, cron=row.cron).prepare(row.id) for row in rows)
 
-        It also takes the results of `prepare_unschedule` and its like. It reads `changes` batch by batch, so an error
-        leaves earlier changes in place. Its `field` has the position in `changes`. Saving is safe to repeat.
+        It also takes the results of `prepare_unschedule` and its like. An error's `field` has the position in
+        `changes`. The earlier batches stay in place, but up to 10,000 changes before that position are not made. So
+        mend the change and repeat the whole call, which is safe.
         """
         submit_many(self, changes, request_id, sender)
 

@@ -126,6 +126,8 @@ class ScheduleBatch:
                 field = place if rest == ".save" else place + rest.replace(".save.", ".", 1)
                 error.field, error.message = field, error.message.replace(error.field, field)
                 error.add_note(f"The change of the schedule {self.changes[int(position)].job_name} was refused.")
+                if self.first is not None:
+                    error.add_note(f"The changes from position {self.first} on may not have been made; repeat them.")
             raise
 
     def _deferring(self, sender: Sender | None) -> "ScheduleSender | None":
