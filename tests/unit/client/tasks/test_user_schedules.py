@@ -292,6 +292,16 @@ def test_an_import_keeps_its_order_and_names_a_refused_row(monkeypatch: pytest.M
     assert stored == [("0/a", False, "115"), ("2/a", True, "117")]
 
 
+@pytest.mark.usefixtures("cluster")
+def test_a_refused_import_says_from_where_to_repeat_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(named_schedules, "_BATCH_CHANGES", 100)
+    changes = (remind.recurring(f"{at}/a", cron=f"{61 * (at == 150)} * * * *").prepare() for at in range(250))
+    with pytest.raises(InvalidField, match=r"^changes\[150\]") as raised:
+        app.schedule_many(changes)
+    assert "The changes from position 100 on may not have been made" in raised.value.__notes__[-1]
+    assert len([*remind.schedules()]) == 100
+
+
 def test_an_interval_of_days_keeps_its_local_time_through_a_clock_change(cluster: LocalCluster) -> None:
     start = datetime(2030, 3, 19, 9, tzinfo=(berlin := ZoneInfo("Europe/Berlin")))
     remind.recurring("a", every=14 * DAY, time_zone="Europe/Berlin", start=start).schedule()
