@@ -4,7 +4,7 @@ import asyncio
 import contextvars
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
-from typing import Protocol, runtime_checkable
+from typing import Protocol, TypeGuard, runtime_checkable
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.calls.schedule_changes import change_schedules
@@ -50,6 +50,10 @@ class OutgoingSchedule:
     def spec(self) -> JobSpec | None:
         """The job that a save stores."""
         return self._make_spec() if self._make_spec else None
+
+    def without_spec(self) -> "OutgoingSchedule":
+        """Returns a copy that can only be delivered. It keeps few objects alive for the garbage collector to visit."""
+        return OutgoingSchedule(self.origin, self.change, None, self.request_id, self.sender, self.retry_source)
 
     @property
     def job_name(self) -> str:
@@ -133,7 +137,7 @@ class ScheduleBatch:
     def _deferring(self, sender: Sender | None) -> "ScheduleSender | None":
         """Returns the sender if it can defer changes. Refuses one that would hold back sends, but not schedules."""
         sender = self.origin.sender if sender is None else sender
-        if type(sender) is not DirectSender and isinstance(sender, ScheduleSender):
+        if _may_defer(sender):
             return sender
         if isinstance(sender, DirectSender):
             return None
@@ -151,6 +155,10 @@ class ScheduleSender(Protocol):
         """Returns False if the caller must deliver the changes now. Raises CannotCallHere like a send."""
 
     async def adefer_schedule(self, change: ScheduleBatch) -> bool: ...
+
+
+def _may_defer(sender: Sender) -> TypeGuard[ScheduleSender]:
+    return type(sender) is not DirectSender and isinstance(sender, ScheduleSender)
 
 
 def submit_many(
@@ -202,6 +210,7 @@ def _batches(
     """Splits the changes into batches. It yields None now and then, so that an event loop can run other tasks."""
     batch: list[OutgoingSchedule] = []
     size_bytes = position = 0
+    needs_specs = _may_defer(origin.sender if sender is None else sender)
 
     def finished() -> ScheduleBatch:
         first = position - len(batch)
@@ -219,7 +228,7 @@ def _batches(
         if batch and (len(batch) == _BATCH_CHANGES or size_bytes + own_bytes > BATCH_BYTES):
             yield finished()
             batch, size_bytes = [], 0
-        batch.append(one)
+        batch.append(one if needs_specs else one.without_spec())
         size_bytes, position = size_bytes + own_bytes, position + 1
         if not position % _YIELD_EVERY:
             yield None
