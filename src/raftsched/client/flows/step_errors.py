@@ -7,6 +7,7 @@ What could not be stored raises when it is read, so that no later run continues 
 """
 
 import asyncio
+import inspect
 import json
 import logging
 import re
@@ -232,6 +233,8 @@ def _stand_in(base: type, record: dict[str, Any]) -> type:
     """Returns a subclass of `base` and StepFailed, with the name and the text of the recorded error."""
     module, _, name = record["classes"][0].partition(":")
     names = {"__module__": __name__, "error_class": f"{module}.{name}", "__str__": lambda _self: record["text"]}
+    # From Python 3.14 on, a built-in error inherits its `__init__`, so that of StepFailed would come first.
+    names["__init__"] = inspect.getattr_static(base, "__init__")
     lost = [*record.get("lost", ()), *(pydantic_errors.READERS if pydantic_errors.is_its_class(base) else ())]
     names |= {attribute: _unreadable(attribute) for attribute in lost}
     return type(name.rpartition(".")[2], (StepFailed,) if issubclass(StepFailed, base) else (base, StepFailed), names)
