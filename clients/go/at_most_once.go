@@ -19,6 +19,7 @@ const keepStartRecord = 10 * time.Second
 
 const outcomeUnknownClass = "raftsched.OutcomeUnknown"
 
+//lint:ignore ST1005 The text is a dead letter's error, and is the same in all SDKs.
 var errHadBegun = Permanent(WithClass(errors.New("outcome unknown: this attempt had begun under an earlier lease, and its "+
 	"task has AtMostOnce.\nThe work may be done, partly done or not done. Check that before a replay."), outcomeUnknownClass))
 
