@@ -196,12 +196,12 @@ export class Channels {
       const mayHaveArrived = isFromNetwork(response) && !NEVER_SENT.test(response.message);
       const isWrite = requestId !== undefined || method.output.typeName === BulkCreateJobsResponseSchema.typeName;
       inDoubt ||= isWrite && (mayHaveArrived || response.reason === "OUTCOME_UNKNOWN");
-      if (!bestError || !isFromNetwork(response) || (isFromNetwork(bestError) && performance.now() < deadlineMs - 5)) {
-        bestError = response;
-      }
+      const timedOut = response.code === status.DEADLINE_EXCEEDED;
+      // The timeout of the last attempt says least, because that attempt may have had only a moment.
+      const isCutShort = timedOut && endMs === deadlineMs;
+      if (!bestError || !isFromNetwork(response) || (isFromNetwork(bestError) && !isCutShort)) bestError = response;
       // Retries with even less time would only lengthen the backlog.
       if (attempt.shed && attempts >= this.#nodes.length && endMs === deadlineMs) break;
-      const timedOut = response.code === status.DEADLINE_EXCEEDED;
       const afterMs = retryAfterMs(response);
       const avoidMs = timedOut ? AVOID_AFTER_TIMEOUT_MS : Math.max(AVOID_AFTER_ERROR_MS, afterMs * 1.5);
       node.avoidUntilMs = performance.now() + avoidMs;
