@@ -8,7 +8,7 @@ entries. The sealed machine is release 1.0.0, and so the reference.
 import dataclasses
 import random
 import shutil
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from functools import cache
@@ -22,12 +22,13 @@ from raftsched.internal.v1.command_pb2 import Command, Entry
 from raftsched.model import levels
 from raftsched.node.conversion.archive import sealed_module
 from raftsched.state.machine import Machine
+from raftsched.state.results import Effects
 from raftsched.store import id_columns, keys
 from raftsched.store.content import content_hash
 from raftsched.store.environment import Store
 from raftsched.store.settled import is_settled
 from raftsched.v1.bulk_pb2 import BulkAction, BulkKind
-from raftsched.v1.worker_pb2 import JobKind
+from raftsched.v1.worker_pb2 import CANCEL_REASON_REQUESTED, JobKind
 from tests.released.golden import MAP_BYTES, Log, scratch_directory, sealed_machine
 from tests.released.releases import PREVIOUS, Released, covering_logs
 
@@ -88,6 +89,7 @@ class Twins:
         try:
             found = self.live.apply_entry(*position, entry)
             assert self.live.digest == self.sealed.digest, "another digest"
+            _drop_repeated_stops(expected, found, entry)
             require_same(expected, found, "effects")
         except Exception as error:
             error.add_note(f"at {subject}")
@@ -97,6 +99,25 @@ class Twins:
         self.sealed.commit()
         self.live.commit()
         assert content_hash(self.live.view()) == content_hash(self.sealed.view()), "other rows or counters"
+
+
+def _drop_repeated_stops(expected: Any, found: Effects, entry: bytes) -> None:
+    """Removes the requests to stop that only the live machine repeats when a worker reports a start.
+
+    They go to the worker and write nothing, so nodes of both releases still compute the same state.
+    """
+    blocks = [block for command in commands_of(entry) for block in command.started.blocks]
+    sealed = deque((one.token, one.executions, one.reason) for one in expected.leases_ended)
+    kept = []
+    for one in found.leases_ended:
+        if sealed and sealed[0] == (one.token, one.executions, one.reason):
+            sealed.popleft()
+        elif one.reason == CANCEL_REASON_REQUESTED and any(
+            one.executions == [execution] for block in blocks for execution in id_columns.unpack_ids(block.executions)
+        ):
+            continue
+        kept.append(one)
+    found.leases_ended[:] = kept
 
 
 @contextmanager
