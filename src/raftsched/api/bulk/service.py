@@ -33,6 +33,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.failure_groups import minor_group
 from raftsched.state.commands.bulk import check_due_jobs
 from raftsched.state.queries import bulk_due_jobs, bulk_search
+from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.pages import Page
 from raftsched.state.queries.search import contents
 from raftsched.state.queries.search.excerpts import Excerpts
@@ -43,7 +44,7 @@ from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.store import keys, rows
 from raftsched.store.cursors import keys_with_prefix
 from raftsched.store.environment import View
-from raftsched.store.executions import replay_choices
+from raftsched.store.executions import replay_choices, superseded
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import counted_items
 from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, execution_pb2, job_pb2
@@ -63,8 +64,8 @@ _LEASED = "an execution of the job was leased to a worker"
 # reason code, not these texts, so changing them does not change the replicated state.
 _REFUSED_BECAUSE = {
     bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS: (
-        "its job or an ancestor is cancelled, its job key has a newer job, its parent has handled the failure, "
-        "its journal needed a choice, or it was discarded meanwhile"
+        "its job or an ancestor is cancelled, a newer job has its job key or name, its parent has handled the "
+        "failure, its journal needed a choice, or it was discarded meanwhile"
     ),
     bulk_pb2.BULK_KIND_PAUSE_JOBS: "no run of the job was left to pause",
     bulk_pb2.BULK_KIND_RESUME_JOBS: "the job had ended meanwhile",
@@ -280,14 +281,18 @@ def _message(view: View, number: int) -> bulk_pb2.BulkAction:
     action = bulk_actions.with_progress(bulk_actions.get_action(view, number))
     for refusal in action.refusals:
         usual = _REFUSED_BECAUSE.get(action.kind, "its state had changed meanwhile")
-        refusal.message = _missing_choice(view, action, refusal.id) or usual
+        refusal.message = _why_not_replayed(view, action, refusal.id) or usual
     return action
 
 
-def _missing_choice(view: View, action: bulk_pb2.BulkAction, execution: int) -> str:
+def _why_not_replayed(view: View, action: bulk_pb2.BulkAction, execution: int) -> str:
+    """Returns the obstacle that a replay of the execution would meet now, if that calls for a decision."""
     is_replay = action.kind == bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS
     if not is_replay or (row := ExecutionReader(view).get(keys.pack_id(execution))) is None:
         return ""
+    namespace = get_profile(view, row[rows.EXECUTION_PROFILE]).namespace
+    if reason := superseded.reason(view, ExecutionReader(view), execution, row, namespace):
+        return reason if reason == superseded.BEING_HANDLED else f"{reason}; discard it"
     return replay_choices.refusal(view, execution, row, keep_journal=action.keep_journal, afresh=action.afresh)
 
 
