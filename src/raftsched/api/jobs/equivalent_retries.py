@@ -25,6 +25,8 @@ from raftsched.v1 import job_pb2, workflow_pb2
 
 # A job that is due at once gets its time from the node that converts it, and its creation time from the leader.
 _USUAL_SKEW_MS = 100
+# A delay counts from that node's time too. Within this margin, delays that differ by whole seconds stay distinct.
+_DELAY_SKEW_MS = 500
 
 
 def describes_jobs(
@@ -104,7 +106,7 @@ def _describes(job: job_pb2.Job, record: WholeJob, slack_ms: int) -> bool:
         # creation.
         every_ms = stored.interval.every.ToMilliseconds()
         asked_ms -= round((asked_ms - record.row.created_ms) / every_ms) * every_ms
-    if abs(asked_ms - record.row.created_ms) > slack_ms:
+    if abs(asked_ms - record.row.created_ms) > max(slack_ms, _DELAY_SKEW_MS):
         return False
     timed = delays.with_times(job, asked_ms)
     if job_difference(stored, timed):

@@ -1,11 +1,14 @@
 """Jobs that run now or after a delay, and retries of their requests."""
 
 import dataclasses
+from datetime import timedelta
 from typing import Any
 
 import pytest
 
 from raftsched.client import Client, IdempotencyConflict, InvalidField, Job, JobSpec, Node
+from raftsched.internal.v1.command_pb2 import Command
+from raftsched.state.results import Result
 from tests.unit.api.jobs.create_forms import FORMS, HOUR
 from tests.unit.api.support import Api
 
@@ -52,6 +55,25 @@ async def test_a_retry_returns_the_same_jobs_with_the_original_or_the_resolved_t
             assert await create(other, as_returned(first)) == ids
         if first.every:
             assert await create(other, dataclasses.replace(as_returned(first), start=first.next_run_time)) == ids
+
+
+async def test_a_delay_is_recognized_although_the_job_was_created_a_moment_later(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    apply = api.core.apply
+
+    def apply_later(command: Command) -> Result:
+        api.core.now_ms += 30
+        return apply(command)
+
+    monkeypatch.setattr(api.core, "apply", apply_later)
+    async with Client([api.address]) as client:
+        first = await client.create("h", delay=5, request_id="r")
+        assert first.run_at == first.create_time + timedelta(milliseconds=4_970)
+        assert (await client.create("h", delay=5, retry=first.retry, request_id="r")).id == first.id
+        for delay in (4, 6):
+            with pytest.raises(IdempotencyConflict):
+                await client.create("h", delay=delay, retry=first.retry, request_id="r")
 
 
 @pytest.mark.parametrize("other", [{}, {"delay": 6}, {"delay": 4}, {"delay": 5, "queue": "q"}, {"every": HOUR}])
