@@ -33,7 +33,6 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.failure_groups import minor_group
 from raftsched.state.commands.bulk import check_due_jobs
 from raftsched.state.queries import bulk_due_jobs, bulk_search
-from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.pages import Page
 from raftsched.state.queries.search import contents
 from raftsched.state.queries.search.excerpts import Excerpts
@@ -64,8 +63,8 @@ _LEASED = "an execution of the job was leased to a worker"
 # reason code, not these texts, so changing them does not change the replicated state.
 _REFUSED_BECAUSE = {
     bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS: (
-        "its job or an ancestor is cancelled, a newer job has its job key or name, its parent has handled the "
-        "failure, its journal needed a choice, or it was discarded meanwhile"
+        "its job or an ancestor is cancelled, its job key has a newer job, its parent has handled the failure, "
+        "its journal needed a choice, or it was discarded meanwhile"
     ),
     bulk_pb2.BULK_KIND_PAUSE_JOBS: "no run of the job was left to pause",
     bulk_pb2.BULK_KIND_RESUME_JOBS: "the job had ended meanwhile",
@@ -290,8 +289,7 @@ def _why_not_replayed(view: View, action: bulk_pb2.BulkAction, execution: int) -
     is_replay = action.kind == bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS
     if not is_replay or (row := ExecutionReader(view).get(keys.pack_id(execution))) is None:
         return ""
-    namespace = get_profile(view, row[rows.EXECUTION_PROFILE]).namespace
-    if reason := superseded.reason(view, ExecutionReader(view), execution, row, namespace):
+    if reason := superseded.reason(view, ExecutionReader(view), execution, row):
         return reason if reason == superseded.BEING_HANDLED else f"{reason}; discard it"
     return replay_choices.refusal(view, execution, row, keep_journal=action.keep_journal, afresh=action.afresh)
 

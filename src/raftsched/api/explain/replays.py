@@ -114,10 +114,6 @@ def _jobs_of_unreplayable(ctx: ExplainContext, namespace: str, group: str) -> se
         keyed
         | in_cancelled_trees
         | {job for job in set(jobs.values()) if _is_cancelled_or_gone(ctx, job)}
-        | {
-            jobs[one]
-            for one, row in found
-            if superseded.reason(ctx.view, ExecutionReader(ctx.view), one, row, namespace)
-        }
+        | {jobs[one] for one, row in found if superseded.reason(ctx.view, ExecutionReader(ctx.view), one, row)}
         | {jobs[one] for one, row in found if replay_choices.refusal(ctx.view, one, row)}
     )

@@ -256,10 +256,9 @@ def _replay(context: ApplyContext, action: bulk_pb2.BulkAction, execution: int) 
         afresh=action.afresh,
         keep_journal=action.keep_journal,
     )
-    if execution_row := context.executions.get(replay.executions):
-        namespace = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).message.namespace
-        if reason := superseded.reason(context.writer, context.executions, execution, execution_row, namespace):
-            raise errors.IllegalTransition(reason)
+    execution_row = context.executions.get(replay.executions)
+    if execution_row and (reason := superseded.reason(context.writer, context.executions, execution, execution_row)):
+        raise errors.IllegalTransition(reason)
     apply_replay_dead_letters(context, replay)
 
 

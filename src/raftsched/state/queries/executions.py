@@ -178,7 +178,7 @@ def execution_record(view: View, execution: int, execution_row: bytes, workers: 
         parent=families.parent_of(view, row.job),
         children=counts_of(view, execution),
         journal=summary_of(view, execution),
-        superseded_reason=superseded.reason(view, ExecutionReader(view), execution, execution_row, profile.namespace),
+        superseded_reason=superseded.reason(view, ExecutionReader(view), execution, execution_row),
         waiting=waiting_of(view, execution, execution_row),
         job_key=key_rows.of_job(view, execution_row[rows.EXECUTION_JOB]).text if profile.has_key else "",
     )
