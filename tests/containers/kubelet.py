@@ -96,7 +96,8 @@ class Kubelet:
                 (volumes[one["name"]], one["mountPath"], "ro" if one.get("readOnly") else "rw")
                 for one in spec["volumeMounts"]
                 if one["mountPath"] != "/tmp"
-            ],
+            ]
+            + self._runtime.mounts_of(spec["image"]),
         )
         self._runtime.start(pod.container)
         if index and pod.probe:

@@ -13,7 +13,8 @@ from pathlib import Path
 
 from tests.cluster.namespaces import Namespaces
 from tests.cluster.processes import Process
-from tests.containers.tools import ROOT, instructions, output_of
+from tests.containers.tools import ROOT, instructions, output_of, released_tree
+from tests.released.releases import PREVIOUS
 
 USER = instructions("USER")[0].partition(":")[0]
 # This script runs in a new mount namespace. It mounts empty file systems over the host's /etc, /var/lib and /opt first.
@@ -44,13 +45,13 @@ class Container:
     mounts: Sequence[tuple[Path, str, str]] = field(default=())
 
 
-def build_image(directory: Path) -> None:
+def build_image(directory: Path, root: Path = ROOT) -> None:
     """Runs the Dockerfile's first stage on the host, and installs into `directory`/image instead of /opt/raftsched."""
     source = directory / "source"
     source.mkdir()
     for *names, target in (line.split() for line in instructions("COPY") if "--from" not in line):
         for name in names:
-            (shutil.copytree if (ROOT / name).is_dir() else shutil.copy)(ROOT / name, source / target)
+            (shutil.copytree if (root / name).is_dir() else shutil.copy)(root / name, source / target)
     steps = instructions("RUN")[0].replace("/opt/raftsched", str(directory / "image"))
     output_of("sh", "-c", steps.replace("python -m", f"{sys.executable} -m"), cwd=source)
 
@@ -80,6 +81,14 @@ class Runtime:
             if not (path / file).exists():
                 (path / file).write_bytes(content)
         return path
+
+    def build_previous_image(self) -> None:
+        (directory := self.directory / "previous").mkdir()
+        build_image(directory, released_tree(directory))
+
+    def mounts_of(self, image: str) -> list[tuple[Path, str, str]]:
+        """Returns the mounts that put the previous release in place of this one, if the image's tag names it."""
+        return [(self.directory / "previous/image", "/opt/raftsched", "ro")] if image.endswith(f":{PREVIOUS}") else []
 
     def start(self, container: Container) -> Process:
         number = next(self._numbers)

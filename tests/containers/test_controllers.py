@@ -100,6 +100,7 @@ def test_a_new_installation_keeps_the_role_application(site: Site) -> None:
 
 
 def test_a_released_chart_upgrades_in_place_and_registers_its_schedules(site: Site, tmp_path: Path) -> None:
+    site.runtime.build_previous_image()
     site.helm("install", "jobs", released_chart(tmp_path), "--set=workers.args={app:app},workers.replicas=0")
     site.wait_for_rollout()
     released = site.secret()

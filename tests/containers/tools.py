@@ -33,10 +33,14 @@ def tools(name: str) -> Path:
 
 
 def released_chart(directory: Path) -> Path:
-    """Extracts the previous release's chart into the directory. Skips the test if git's history lacks that release."""
-    git, tree = require_program("git"), f"{PREVIOUS.commit}:{CHART.relative_to(ROOT)}"
+    return released_tree(directory, str(CHART.relative_to(ROOT)))
+
+
+def released_tree(directory: Path, path: str = "") -> Path:
+    """Extracts a directory of the previous release into `directory`. Skips the test if git's history lacks it."""
+    git, tree = require_program("git"), f"{PREVIOUS.commit}:{path}"
     if subprocess.run([git, "cat-file", "-e", tree], cwd=ROOT, check=False).returncode:
-        pytest.skip("the previous release's chart comes from git's history, which is missing or shallow")
+        pytest.skip("the previous release comes from git's history, which is missing or shallow")
     output_of(git, "archive", "--prefix=released/", f"--output={directory}/released.tar", tree, cwd=ROOT)
     output_of("tar", "--extract", "--file=released.tar", cwd=directory)
     return directory / "released"
