@@ -391,7 +391,7 @@ class DiskFull(RaftschedError):
 
 
 class ReadTimeout(RaftschedError):
-    """This node did not catch up in time: it lags, or it reaches no majority of the nodes. Retry, or use another."""
+    """This node did not catch up in time: it lags, or it reaches no majority. Retry, or use another node."""
 
     code = Code.DEADLINE_EXCEEDED
     reason = "READ_TIMEOUT"
