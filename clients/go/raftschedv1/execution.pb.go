@@ -416,8 +416,8 @@ type Execution struct {
 	Waiting *Waiting `protobuf:"bytes,31,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	// Unset if the execution has no journal.
 	Journal *JournalSummary `protobuf:"bytes,32,opt,name=journal,proto3" json:"journal,omitempty"`
-	// For a dead letter that a bulk replay skips because of later work: the reason. Its job key has had a newer job, or
-	// its parent has handled the failure.
+	// For a dead letter that a bulk replay skips because of later work: the reason. Its job key has had a newer job, its
+	// job was sent again under the same name, or its parent has handled the failure.
 	SupersededReason string `protobuf:"bytes,33,opt,name=superseded_reason,json=supersededReason,proto3" json:"superseded_reason,omitempty"`
 	// Like Job.payload_preview, for the payload that the execution runs with. Set only by lists that are asked for
 	// `payload_previews`.

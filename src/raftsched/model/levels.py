@@ -61,6 +61,7 @@ CLEANUPS = 9  # A cancelled execution winds down, and then starts the jobs that 
 ROUNDS = 9  # A flow can continue with a new payload, an empty journal and queued signals. A journal has a size limit.
 UNCLAIMED_STEPS = 9  # A step's completion can stand for the claim of the next step.
 STOP_REASONS = 9  # A stopping handler's row says why its lease has ended.
+RETAKEN_NAMES = 9  # A job that runs again takes its name back. The same call under that name supersedes a dead letter.
 LOGGED_HEADS = 9  # A large store writes the heads of scattered jobs to a log, and to their pages later.
 
 

@@ -39,7 +39,7 @@ COMMENTS = {
     'raftsched.v1.Execution.children': 'Unset if the execution has spawned nothing.',
     'raftsched.v1.Execution.waiting': "Set in a wait: SNOOZED, or FAILED before a step's next try. retry_time is then the wait's timeout, or unset.",
     'raftsched.v1.Execution.journal': 'Unset if the execution has no journal.',
-    'raftsched.v1.Execution.superseded_reason': 'For a dead letter that a bulk replay skips because of later work: the reason. Its job key has had a newer job, or its parent has handled the failure.',
+    'raftsched.v1.Execution.superseded_reason': 'For a dead letter that a bulk replay skips because of later work: the reason. Its job key has had a newer job, its job was sent again under the same name, or its parent has handled the failure.',
     'raftsched.v1.Execution.payload_preview': 'Like Job.payload_preview, for the payload that the execution runs with. Set only by lists that are asked for `payload_previews`.',
     'raftsched.v1.Execution.job_key': 'Job.key; empty if the job has none.',
     'raftsched.v1.JournalSummary': 'Describes the journal that ChildService.GetJournal lists.',

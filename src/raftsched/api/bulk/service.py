@@ -63,7 +63,7 @@ _LEASED = "an execution of the job was leased to a worker"
 # reason code, not these texts, so changing them does not change the replicated state.
 _REFUSED_BECAUSE = {
     bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS: (
-        "its job or an ancestor is cancelled, its job key has a newer job, its parent has handled the failure, "
+        "its job or an ancestor is cancelled, later work has superseded it, "
         "its journal needed a choice, or it was discarded meanwhile"
     ),
     bulk_pb2.BULK_KIND_PAUSE_JOBS: "no run of the job was left to pause",

@@ -1,6 +1,6 @@
 """Resolves the job names in a request to job ids.
 
-A name refers to its current job: the newest job that took the name, whatever that job's state. Another job can take the
+A name refers to its current job: the last job that took the name, whatever that job's state. Another job can take the
 name between a request and its retry. A write with a request id therefore carries a `Naming` message, which makes the
 state machine store the resolved ids. A retry reuses those ids, and so acts on the same jobs.
 """

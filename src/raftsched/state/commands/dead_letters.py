@@ -14,6 +14,7 @@ from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, Replayed
 from raftsched.state.rules import expiry
 from raftsched.state.rules.children import cancelling, replaying
+from raftsched.state.rules.creation import returning_names
 from raftsched.state.rules.dependencies import kept_instances
 from raftsched.state.rules.executions import current_handler, notes
 from raftsched.state.rules.job_keys import holders, places
@@ -253,6 +254,7 @@ def _start_replay(
     assert new_key is not None, "an occurrence that ignores the overlap policy always starts"
     _resolve(context, execution_key, execution_row, old, keys.unpack_id(new_key))
     places.on_replayed(context, packed_job)
+    returning_names.on_run_again(context, packed_job)
     return keys.unpack_id(new_key)
 
 

@@ -9,6 +9,7 @@ from raftsched.model.limits import CONTENT_TYPE_MAX_LENGTH, PAYLOAD_MAX_BYTES, R
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Triggered
 from raftsched.state.rules import traces
+from raftsched.state.rules.creation import returning_names
 from raftsched.state.rules.executions import payload_types
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import overlap
@@ -70,6 +71,7 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
     )
     if started.execution_key is not None:
         traces.keep(context, trace_rows.OF_EXECUTION, [started.execution_key])
+        returning_names.on_run_again(context, packed_job)
     execution = keys.unpack_id(started.execution_key) if started.execution_key is not None else 0
     if command.key:
         row = rows.TRIGGERED.pack(fingerprint, execution, scheduled_for_ms, started.skipped)

@@ -164,7 +164,7 @@ def waiting_job_of_key(view: View, namespace: str, handler: str, key: str) -> in
 
 
 def find_job_by_name(view: View, namespace: str, name: str) -> JobRecord | None:
-    """Returns the newest job that took this name, in whatever state it is; None if there is none."""
+    """Returns the last job that took this name, in whatever state it is; None if there is none."""
     packed_job = job_names.current_job(view, namespace, name)
     return get_job(view, keys.unpack_id(packed_job)) if packed_job is not None else None
 

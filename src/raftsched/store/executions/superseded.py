@@ -1,11 +1,12 @@
 """Reads whether a dead letter is *superseded*: its replay could repeat or undo later work, so bulk replays skip it."""
 
-from raftsched.model.transitions import ExecutionState
-from raftsched.store import rows
+from raftsched.model.transitions import TERMINAL, ExecutionState
+from raftsched.store import keys, rows
 from raftsched.store.environment import Reads
 from raftsched.store.executions import families, trees
 from raftsched.store.executions.replays import is_finished
 from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs import job_table, sent_names
 from raftsched.store.jobs.replayable_keys import outdated_by
 
 HANDLED = "its parent has handled this failure and gone on, so a replay could do the work twice"
@@ -24,4 +25,27 @@ def reason(reads: Reads, executions: ExecutionReader, execution: int, execution_
         return BEING_HANDLED
     if newer := outdated_by(reads, job):
         return f"job {newer} is a newer job with the same job key, so a replay could overwrite newer work"
+    if again := _sent_again_as(reads, executions, job):
+        return f"job {again} was sent with the same name, task and arguments, so a replay could do the work twice"
     return ""
+
+
+def _sent_again_as(reads: Reads, executions: ExecutionReader, job: int) -> int:
+    """Returns the job that repeats the ended root of this job's tree under its name, or 0."""
+    while family := families.parent_of(reads, job):
+        job = family.job
+    lost = sent_names.lost_by(reads, root := keys.pack_id(job))
+    if lost is None or lost.holder is None or not sent_names.are_same_call(reads, root, lost.holder):
+        return 0
+    last = executions.get(job_table.get_existing(reads, root)[rows.JOB_LAST_EXECUTION])
+    has_ended = last is None or last[rows.EXECUTION_STATUS] in TERMINAL
+    return keys.unpack_id(lost.holder) if has_ended and not _is_given_up(reads, executions, lost.holder) else 0
+
+
+def _is_given_up(reads: Reads, executions: ExecutionReader, packed_job: bytes) -> bool:
+    """Whether the one-off job has ended without success, and is no unresolved dead letter."""
+    job_row = job_table.get_existing(reads, packed_job)
+    if job_row[rows.JOB_STATE] != rows.JOB_FIRED:
+        return job_row[rows.JOB_STATE] in (rows.JOB_CANCELLED, rows.JOB_COMPLETED, rows.JOB_UPSTREAM_FAILED)
+    last = executions.get(job_row[rows.JOB_LAST_EXECUTION])
+    return last is not None and is_finished(last) and last[rows.EXECUTION_STATUS] != ExecutionState.SUCCEEDED

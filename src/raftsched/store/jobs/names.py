@@ -1,4 +1,4 @@
-"""The index from a job name to its current job: the newest job that took the name.
+"""The index from a job name to its current job: the last job that took the name.
 
 A name is keyed by its text, in `sorted_names`, so similar names share pages. Rows that earlier releases wrote may key
 it by its hash instead, in the table `names`. A name has a row in at most one of the two tables, and moves to
@@ -23,7 +23,7 @@ TEXT_BYTES = 96
 
 
 def current_job(reader: Reader, namespace: str, name: str) -> bytes | None:
-    """Returns the key of the newest job that took the name, whatever its state, or None."""
+    """Returns the key of the last job that took the name, whatever its state, or None."""
     (key,) = _sorted_keys([(namespace, name)])
     tables = reader.tables
     return reader.get(tables.sorted_names, key) or reader.get(tables.names, keys.job_name(namespace, name))

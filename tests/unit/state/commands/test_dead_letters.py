@@ -1,9 +1,11 @@
 import pytest
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import ExecutionNotFound, IllegalTransition, InvalidField, NotDeadLetter
 from raftsched.state.results import Done, Replayed
 from raftsched.store import id_columns, keys
+from raftsched.store.jobs import names
 from tests.unit.state.support.machines import DEAD_LETTER, MINUTE_MS, PENDING, START_MS, SUCCEEDED, Node, minutely
 
 
@@ -45,6 +47,14 @@ def test_replaying_again_names_the_same_execution(node: Node) -> None:
     before = node.dump()
     assert node.do(replay(1)) == Replayed([2])
     assert node.dump() == before
+
+
+@pytest.mark.parametrize(("node_level", "holder"), [(levels.RETAKEN_NAMES - 1, 2), (levels.RETAKEN_NAMES, 1)])
+def test_a_replay_takes_the_name_back_from_its_level_on(node: Node, holder: int) -> None:
+    for _ in range(2):
+        make_dead_letters(node, names=["order"])
+    node.do(replay(1))
+    assert names.current_job(node.machine.view(), "default", "order") == keys.pack_id(holder)
 
 
 def test_results_are_in_the_order_of_the_request(node: Node) -> None:
