@@ -113,7 +113,9 @@ def headline() -> str:
     alone, light = sent("send-alone")["raftsched"], sent("send-light")["raftsched"]
     alone_ms, light_ms = (middle(point["runs"], lambda run: run["send_ms"]["p50"]) for point in (alone, light))
     resumed_ms = kills["first_dispatch_after_kill_ms"]
-    one, three = read("midnight.json")["points"]
+    midnights = read("midnight.json")["points"]
+    one, three = (point for point in midnights if point["system"] == "raftsched")
+    before = next(point for point in midnights if point["system"] != "raftsched")
     normal, during = (whole["phases"][name]["late_s"] for name in ("normal", "midnight"))
 
     def verdict(took_s: float) -> str:
@@ -135,7 +137,8 @@ def headline() -> str:
         (
             f"The midnight alone: {one['backlog']:,} of {registered(one):,} registered jobs, for {one['workers']} "
             f"workers whose handlers take {one['handler_ms']:g} ms",
-            f"One node takes {drained(one)}. Three nodes take {drained(three)}.",
+            f"One node takes {drained(one)}; {before['system']} takes {drain_s(before)} in the same run. "
+            f"Three nodes take {drained(three)}.",
             runs_of([one, three]),
         ),
         (
@@ -170,11 +173,11 @@ def headline() -> str:
 
 @block
 def midnight() -> str:
-    points = read("midnight.json")["points"]
+    points = sorted(read("midnight.json")["points"], key=lambda point: point["nodes"])
     rows = [
         (
             nodes(point["nodes"]),
-            f"{registered(point):,}",
+            point["runs"][0]["version"],
             f"**{drain_s(point)}**",
             number(point["per_s"]),
             middle(point["runs"], lambda run: of_nodes(run["cpu_us_per_execution"])) + " µs",
@@ -182,7 +185,7 @@ def midnight() -> str:
         )
         for point in points
     ]
-    head = ("Cluster", "Registered jobs", "Time to drain", "Executions/s", "Node CPU per execution", "Node memory")
+    head = ("Cluster", "Release", "Time to drain", "Executions/s", "Node CPU per execution", "Node memory")
     return table("midnight.json", runs_of(points), head, rows)
 
 

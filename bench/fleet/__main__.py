@@ -63,7 +63,7 @@ from bench.fleet.meter import NoFigure
 from bench.fleet.peers import PEERS, TITLES, Peer
 from bench.fleet.point import POINTS, Point, capacity_point
 from bench.fleet.scenarios import Checkout, Raftsched
-from bench.support.machine import OUT, describe_run
+from bench.support.machine import OUT, commit, describe_run
 from raftsched.client import RaftschedError
 
 _USUAL = Point()
@@ -209,13 +209,15 @@ def main() -> int:
             print(systems[name].prepare(point) or f"{name} needs no store")
         return 0
     header, has_failed = describe_run(arguments.data), False
+    release = arguments.release and Checkout.at(arguments.release)
+    of_release = {"version": release.version, "commit": commit(release.root)} if release else {}
     for number in range(arguments.rounds):
         for (name, point), runs in reversed(plan.items()) if number % 2 else plan.items():
             figures = measure(systems[name], point, arguments)
             if "error" in figures or (name == "raftsched" and any(map(figures.get, _FAULTS))):
                 has_failed = True
             if "error" not in figures:
-                runs.append(header | figures)
+                runs.append(header | (of_release if name == "release" else {}) | figures)
                 results.merge(arguments.out, systems[name].title, point, runs)
     return int(has_failed)
 
