@@ -11,9 +11,10 @@ missed.
 
 Output fields:
 * cpu_us_per_execution: the CPU time by stage for the clustered jobs, as the median of five equal parts. `find` is the
-  search for the next due time.
+  search for the next due time. `relative_fire` divides finding and firing by the time of a fixed piece of work, which
+  removes changes in the machine's speed.
 * cpu_us_per_scattered_execution: the same for the scattered jobs.
-* find_and_fire_growth: the cost of finding and firing at the last size, relative to the first size.
+* find_and_fire_growth: `relative_fire` at the last size, divided by that at the first size.
 * bytes_per_job: the size of the store divided by the number of jobs, before the due jobs run.
 * first_s: the time of the node's first start, which creates its Raft log.
 * restart_s: the time from process start until the node is the leader and serves calls, as the median of three starts
@@ -33,10 +34,11 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from bench.support.fill import QUEUE, Due, Registry, write_identity
+from bench.support.fill import QUEUE, Due, Registry, flush_and_reload, write_identity
 from bench.support.machine import OUT, describe_run
 from bench.support.measure import bytes_on_disk
 from bench.support.memory import memory_of
+from bench.support.single_machine import calibrate
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
 from tests.cluster.harness import Cluster, Machine
@@ -114,11 +116,17 @@ def drain(registry: Registry, due: int, due_ms: int) -> dict[str, float]:
     )
     session = opened.session  # type: ignore[union-attr]
     registry.now_ms = max(registry.now_ms, due_ms + 1_000)
-    parts = [run_part(registry, session, due // PARTS) for _ in range(PARTS)]
+    # Some machines evict pages during the fill although memory is free, and prefetching them takes CPU time.
+    flush_and_reload(registry.directory / "data.mdb")
+    parts, relative = [], []
+    for _ in range(PARTS):
+        parts.append(part := run_part(registry, session, due // PARTS))
+        relative.append((part["find"] + part["fire"]) / (calibrate(registry.directory.parent) * 1e6))
     registry.apply(command_pb2.Command(close_session={"session": session}))
     registry.machine.commit()
     stages = {stage: round(median(part[stage] for part in parts), 3) for stage in parts[0]}
-    return {**stages, "find_and_fire": round(median(part["find"] + part["fire"] for part in parts), 3)}
+    fire_us = median(part["find"] + part["fire"] for part in parts)
+    return {**stages, "find_and_fire": round(fire_us, 3), "relative_fire": round(median(relative), 7)}
 
 
 def restarts_s(directory: Path, data_dir: Path) -> dict[str, Any]:
@@ -199,12 +207,12 @@ def main() -> int:
         for size in sizes:
             results.append(measure(Path(directory), Path(directory) / "node", size, arguments.due))
             print(json.dumps(results[-1]), file=sys.stderr, flush=True)
-    fire_us = [result["cpu_us_per_execution"]["find_and_fire"] for result in results]
+    fire = [result["cpu_us_per_execution"]["relative_fire"] for result in results]
     document = {
         "benchmark": "registry",
         **describe_run(arguments.data),
         "sizes": results,
-        "find_and_fire_growth": round(fire_us[-1] / fire_us[0], 2),
+        "find_and_fire_growth": round(fire[-1] / fire[0], 2),
         "aims": {"find_and_fire_growth": GROWTH_AIM, "bytes_per_job": BYTES_AIM, "restart_s": RESTART_AIM_S},
     }
     document["aims_met"] = (

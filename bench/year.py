@@ -31,7 +31,7 @@ from bench.support import single_sends
 from bench.support.company import START_MS, Company
 from bench.support.machine import describe_run
 from bench.support.memory import private_bytes
-from bench.support.single_machine import Bench, ack
+from bench.support.single_machine import calibrate
 from raftsched.dispatch.eviction_loop import TOLERANCE
 from raftsched.model.limits import HOUR_MS
 from raftsched.model.retention import RetentionSettings
@@ -77,7 +77,7 @@ class _Year:
                 await self.company.run_hour(START_MS + hour * HOUR_MS)
                 self.cpu_s += time.process_time() - began_s
                 if hour % CALIBRATE_EVERY_HOURS == 0:
-                    self.calibrations_s.append(_calibrate(self.directory))
+                    self.calibrations_s.append(calibrate(self.directory))
                 if (hour + 1) % self.month_hours == 0:
                     self._end_month()
         finally:
@@ -103,20 +103,6 @@ def run(directory: Path, months: int, retention: RetentionSettings = KEEP_A_MONT
             if not is_down:
                 year = processes.submit(year.after, [*hours]).result()
     return year.months
-
-
-def _calibrate(directory: Path) -> float:
-    """Returns the CPU time of a fixed piece of work, which changes only with the speed of a shared machine.
-
-    The work is a few executions on a new store. A small loop would not do: programs that compete for the processor's
-    caches slow it down less than they slow a node.
-    """
-    with tempfile.TemporaryDirectory(dir=directory) as scratch:
-        bench = Bench(Path(scratch))
-        for _ in range(3):
-            bench.do(ack(bench.create_and_lease(20)[1]))
-        bench.machine.close()
-    return bench.total_s
 
 
 def _sizes(company: Company, directory: Path) -> Month:

@@ -1,6 +1,7 @@
 """Applies commands to one state machine, without Raft or gRPC, and records the CPU time of each log entry."""
 
 import struct
+import tempfile
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -203,3 +204,17 @@ def ack(blocks: Sequence[Leased]) -> command_pb2.Ack:
         executions = struct.pack(f">{len(block.executions)}Q", *block.executions)
         command.blocks.add(token=block.token, executions=executions, started_ms=times, ended_ms=times)
     return command
+
+
+def calibrate(directory: Path) -> float:
+    """Returns the CPU time of a fixed piece of work, which changes only with the speed of a shared machine.
+
+    The work is a few executions on a new store. A small loop would not do: programs that compete for the processor's
+    caches slow it down less than they slow a node.
+    """
+    with tempfile.TemporaryDirectory(dir=directory) as scratch:
+        bench = Bench(Path(scratch))
+        for _ in range(3):
+            bench.do(ack(bench.create_and_lease(20)[1]))
+        bench.machine.close()
+    return bench.total_s

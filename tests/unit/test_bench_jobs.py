@@ -40,7 +40,7 @@ def test_a_bulk_loaded_registry_fires_what_is_due_and_nothing_else(tmp_path: Pat
     due = registry.add(400, [Due(due_ms, 50)], later_ms=due_ms + 86_400_000)
     assert len(set(due)) == 50
     costs = drain(registry, 50, due_ms)
-    assert set(costs) == {"find", "fire", "lease", "ack", "commit", "find_and_fire"}
+    assert set(costs) == {"find", "fire", "lease", "ack", "commit", "find_and_fire", "relative_fire"}
     assert registry.machine.counters.executions == 50
     next_ms = registry.machine.next_due_ms(range(32))
     assert next_ms is not None
