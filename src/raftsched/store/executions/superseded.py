@@ -3,8 +3,8 @@
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.store import keys, rows
 from raftsched.store.environment import Reads
-from raftsched.store.executions import families, trees
-from raftsched.store.executions.replays import is_finished
+from raftsched.store.executions import families, journals, trees
+from raftsched.store.executions.replays import is_finished, keeps_payload
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import job_table, sent_names
 from raftsched.store.jobs.replayable_keys import outdated_by
@@ -25,21 +25,29 @@ def reason(reads: Reads, executions: ExecutionReader, execution: int, execution_
         return BEING_HANDLED
     if newer := outdated_by(reads, job):
         return f"job {newer} is a newer job with the same job key, so a replay could overwrite newer work"
-    if again := _sent_again_as(reads, executions, job):
+    if again := _sent_again_as(reads, executions, job, execution):
         return f"job {again} was sent with the same name, task and arguments, so a replay could do the work twice"
     return ""
 
 
-def _sent_again_as(reads: Reads, executions: ExecutionReader, job: int) -> int:
+def _sent_again_as(reads: Reads, executions: ExecutionReader, job: int, execution: int) -> int:
     """Returns the job that repeats the ended root of this job's tree under its name, or 0."""
     while family := families.parent_of(reads, job):
-        job = family.job
+        job, execution = family.job, family.execution
     lost = sent_names.lost_by(reads, root := keys.pack_id(job))
     if lost is None or lost.holder is None or not sent_names.are_same_call(reads, root, lost.holder):
+        return 0
+    if _has_payload_of_trigger(reads, executions, execution):
         return 0
     last = executions.get(job_table.get_existing(reads, root)[rows.JOB_LAST_EXECUTION])
     has_ended = last is None or last[rows.EXECUTION_STATUS] in TERMINAL
     return keys.unpack_id(lost.holder) if has_ended and not _is_given_up(reads, executions, lost.holder) else 0
+
+
+def _has_payload_of_trigger(reads: Reads, executions: ExecutionReader, execution: int) -> bool:
+    """A later round of a flow has its own payload too, but it continues the call that was sent."""
+    execution_row, journal = executions.get(keys.pack_id(execution)), journals.of_execution(reads, execution)
+    return bool(execution_row and keeps_payload(reads, execution, execution_row)) and not (journal and journal.round)
 
 
 def _is_given_up(reads: Reads, executions: ExecutionReader, packed_job: bytes) -> bool:

@@ -99,6 +99,17 @@ def test_the_children_of_a_flow_that_was_sent_again_are_superseded(cluster: Loca
     assert [is_superseded(cluster, one) for one in (1, 2, 3, 4)] == [True, True, False, False]
 
 
+@pytest.mark.parametrize(("actions", "executions"), [(["raise"], 1), (["spawn fail", "join"], 2)])
+def test_a_trigger_with_its_own_arguments_is_another_call(
+    cluster: LocalCluster, actions: list[str], executions: int
+) -> None:
+    run(cluster, "step first")
+    cluster.client.trigger(1, payload={"actions": actions})
+    cluster.run_until_idle()
+    run(cluster, "step first")
+    assert [bool(one.execution.superseded_reason) for one in cluster.client.dead_letters()] == [False] * executions
+
+
 def test_the_successor_from_a_deployment_supersedes_nothing(cluster: LocalCluster) -> None:
     call: dict[str, Any] = {"name": "once", "payload": {"action": "fail"}, "retry": RetryPolicy(max_attempts=1)}
     first = cluster.client.ensure_job(JobSpec("part", **call))
