@@ -77,6 +77,8 @@ def act(actions: list[str]) -> None:
                 return
             case ["snooze"]:
                 raise Snooze(3_600)
+            case ["loop"]:
+                context.continue_as_new(strict.prepare(actions[number + 1 :]))
             case ["raise"]:
                 raise PermanentError("gave up")
 

@@ -110,6 +110,12 @@ def test_a_trigger_with_its_own_arguments_is_another_call(
     assert [bool(one.execution.superseded_reason) for one in cluster.client.dead_letters()] == [False] * executions
 
 
+def test_a_later_round_is_the_call_that_was_sent(cluster: LocalCluster) -> None:
+    for _ in range(2):
+        run(cluster, "loop, raise")
+    assert [bool(one.execution.superseded_reason) for one in cluster.client.dead_letters()].count(True) == 1
+
+
 def test_the_successor_from_a_deployment_supersedes_nothing(cluster: LocalCluster) -> None:
     call: dict[str, Any] = {"name": "once", "payload": {"action": "fail"}, "retry": RetryPolicy(max_attempts=1)}
     first = cluster.client.ensure_job(JobSpec("part", **call))
