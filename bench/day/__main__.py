@@ -65,7 +65,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--rate", type=int, help="operations, capacity: executions a second (3,000 times the scale)")
     parser.add_argument("--only", nargs="+", choices=OPERATIONS, help="operations: run only these, in this order")
     parser.add_argument("--workers", type=int, default=Setup().workers, help="Go workers with 32 slots each (500)")
-    parser.add_argument("--release", type=Path, help="measure this other checkout instead, installed in its .venv")
+    parser.add_argument("--release", type=Checkout.at, help="measure this other checkout, installed in its .venv")
     parser.add_argument("--prepare", action="store_true", help="only build the workers and fill the store")
     parser.add_argument("--copy", action="store_true", help="midnight: run on a copy, and keep the store")
     parser.add_argument(
@@ -115,7 +115,7 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
-    checkout = Checkout.at(arguments.release) if arguments.release else Checkout()
+    checkout = arguments.release or Checkout()
     (day, setup), stores = plan_of(arguments), (arguments.stores or cache_directory() / "stores").resolve()
     checkout.go_workers("day")
     store = filled_store_of(checkout.python, day, stores)

@@ -111,7 +111,7 @@ def parse() -> argparse.Namespace:
         "asynq has one server, and NATS the most of --nodes",
     )
     parser.add_argument("--peers", action="store_true", help="add the other systems that can run the scenario")
-    parser.add_argument("--release", type=Path, help="a checkout of another release or commit, installed in its .venv")
+    parser.add_argument("--release", type=Checkout.at, help="a checkout of another commit, installed in its .venv")
     parser.add_argument("--same-store", action="store_true", help="this checkout uses the store that --release fills")
     parser.add_argument("--cold", action="store_true", help="midnight: drop the store from the page cache first")
     parser.add_argument("--rounds", type=int, default=1)
@@ -158,8 +158,8 @@ def system_of(name: str, arguments: argparse.Namespace) -> Raftsched | Peer:
     if name in TITLES:
         return Peer(name, stores)
     if name == "raftsched":
-        return Raftsched(Checkout(), stores, Checkout.at(arguments.release) if arguments.same_store else None)
-    return Raftsched(Checkout.at(arguments.release), stores)
+        return Raftsched(Checkout(), stores, arguments.release if arguments.same_store else None)
+    return Raftsched(arguments.release, stores)
 
 
 def point_of(name: str, workers: int, nodes: int, arguments: argparse.Namespace) -> Point:
@@ -208,8 +208,7 @@ def main() -> int:
         for name, point in plan:
             print(systems[name].prepare(point) or f"{name} needs no store")
         return 0
-    header, has_failed = describe_run(arguments.data), False
-    release = arguments.release and Checkout.at(arguments.release)
+    header, has_failed, release = describe_run(arguments.data), False, arguments.release
     of_release = {"version": release.version, "commit": commit(release.root)} if release else {}
     for number in range(arguments.rounds):
         for (name, point), runs in reversed(plan.items()) if number % 2 else plan.items():

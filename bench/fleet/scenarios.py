@@ -43,9 +43,10 @@ class Checkout:
     python: str = sys.executable
 
     @classmethod
-    def at(cls, root: Path) -> "Checkout":
+    def at(cls, path: Path | str) -> "Checkout":
         """Returns the checkout that is installed in its own .venv."""
-        return cls(root.resolve(), str(root.resolve() / ".venv" / "bin" / "python"))
+        root = Path(path).resolve()
+        return cls(root, str(root / ".venv" / "bin" / "python"))
 
     @cached_property
     def version(self) -> str:
