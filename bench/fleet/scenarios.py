@@ -43,7 +43,7 @@ class Checkout:
     python: str = sys.executable
 
     @classmethod
-    def at(cls, path: Path | str) -> "Checkout":
+    def at(cls, path: str) -> "Checkout":
         """Returns the checkout that is installed in its own .venv."""
         root = Path(path).resolve()
         return cls(root, str(root / ".venv" / "bin" / "python"))

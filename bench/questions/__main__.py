@@ -31,7 +31,7 @@ def parser() -> argparse.ArgumentParser:
     add("--jobs", type=int, default=10_000_000, help="recurring jobs; a tenth as many schedules are added (10,000,000)")
     add("--small", type=int, default=1_000, help="the same for the small cluster of the part `pages` (1,000)")
     add("--parts", nargs="+", choices=PARTS, default=PARTS, help="what to measure (all)")
-    add("--release", type=Path, help="a checkout of another release, installed in its .venv; it fills the stores")
+    add("--release", type=Checkout.at, help="a checkout of another release, installed in its .venv; fills the stores")
     add("--prepare", action="store_true", help="only fill the stores")
     add("--stores", type=Path, default=OUT / "stores", help="keeps the filled stores, and the nodes' copies")
     add("--scan-s", type=float, default=2, help="the time for a filter's warm-up, and for its measurement (2)")
@@ -60,9 +60,9 @@ def measure(arguments: argparse.Namespace, large: Path, small: Path, result: dic
     """Adds the figures to `result`, so that a part that fails does not lose those of the others."""
     count = total(arguments.jobs)
     if arguments.release and "filters" in arguments.parts:
-        with running(large, Checkout.at(arguments.release).python, arguments.settle_s) as node:
+        with running(large, arguments.release.python, arguments.settle_s) as node:
             figures = filters.measure(node, count, arguments.scan_s)
-        result["release"] = {"commit": commit(arguments.release), "filters": figures}
+        result["release"] = {"commit": commit(arguments.release.root), "filters": figures}
     with running(large, sys.executable, arguments.settle_s) as node:
         if "filters" in arguments.parts:
             result["filters"] = filters.measure(node, count, arguments.scan_s)
@@ -92,7 +92,7 @@ def problems(result: dict[str, Any]) -> list[str]:
 
 def main() -> None:
     arguments = parser().parse_args()
-    python = Checkout.at(arguments.release).python if arguments.release else sys.executable
+    python = arguments.release.python if arguments.release else sys.executable
     large, small = (filled_store_of(python, jobs, arguments.stores) for jobs in (arguments.jobs, arguments.small))
     if arguments.prepare:
         return
