@@ -475,9 +475,9 @@ def registry() -> str:
         )
         for size in result["sizes"]
     ]
-    return table(
-        "registry.json", [result], ("Jobs", "Bytes per job", "Node memory", "CPU to fire one", "Restart"), rows
-    )
+    head = ("Jobs", "Bytes per job", "Node memory", "CPU to fire one", "Restart")
+    note = f" Without the machine's drift, firing grows by a factor of {result['find_and_fire_growth']}."
+    return table("registry.json", [result], head, rows, note)
 
 
 @block
