@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>raftsched</groupId>
   <artifactId>raftsched-stubs</artifactId>
-  <version>2.0.0</version>
+  <version>3.0.0</version>
 
   <properties>
     <grpc.version>1.86.0</grpc.version>

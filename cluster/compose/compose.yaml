@@ -2,7 +2,7 @@
 name: raftsched
 
 x-container: &container
-  image: localhost/raftsched:2.0.0
+  image: localhost/raftsched:3.0.0
   pull_policy: never
   # An init process forwards signals, and reaps the orphans of handlers.
   init: true

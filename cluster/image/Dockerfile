@@ -1,5 +1,5 @@
 # One image for nodes, workers and the command line. Build it in the root of a clone:
-#   docker build --file cluster/image/Dockerfile --tag localhost/raftsched:2.0.0 .
+#   docker build --file cluster/image/Dockerfile --tag localhost/raftsched:3.0.0 .
 FROM python:3.11-slim-bookworm AS build
 WORKDIR /source
 COPY pyproject.toml README.md LICENSE .ci/constraints.txt ./

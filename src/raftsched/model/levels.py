@@ -11,6 +11,7 @@ from raftsched.model.errors import NodeTooOld
 
 LEVEL_8 = 8
 LEVEL_9 = 9
+LEVEL_10 = 10
 
 # The first release that supports each level. A new cluster's first log entry passes through all of them.
 RELEASE_OF_LEVEL = {
@@ -23,11 +24,12 @@ RELEASE_OF_LEVEL = {
     7: "0.7.0",
     LEVEL_8: "1.0.0",
     LEVEL_9: "2.0.0",
+    LEVEL_10: "3.0.0",
 }
 
 # The range of levels that this release supports.
 LOWEST = LEVEL_8
-HIGHEST = LEVEL_9
+HIGHEST = LEVEL_10
 # The level of an empty store, at which every log begins.
 FIRST = 1
 
