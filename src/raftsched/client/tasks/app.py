@@ -17,6 +17,7 @@ from raftsched.client.tasks.sending import Origin, Sender
 from raftsched.client.tasks.settings import TaskSettings
 from raftsched.client.tasks.task import Sent, Task, TaskCall, TaskDecorator, asend_calls, send_calls
 from raftsched.client.types.ensured import Ensured
+from raftsched.common.annotations import signature_of
 
 if TYPE_CHECKING:
     import grpc
@@ -206,5 +207,5 @@ class TaskApp(Origin):
 def _is_method(function: Callable[..., Any]) -> bool:
     """Whether the function is being defined in a class body with `self` or `cls`. A bound method is a valid task."""
     owner = function.__qualname__.rpartition(".")[0]
-    first = next(iter(inspect.signature(function).parameters), "")
+    first = next(iter(signature_of(function).parameters), "")
     return bool(owner) and not owner.endswith("<locals>") and first in ("self", "cls")

@@ -13,6 +13,7 @@ from raftsched.client.errors import InvalidField
 from raftsched.client.tasks.fork_guard import delays_forks
 from raftsched.client.transport.lazy import LazyAttribute
 from raftsched.common import system
+from raftsched.common.annotations import annotations_of, signature_of
 
 if TYPE_CHECKING:
     from raftsched.client.tasks.codec import Codec
@@ -27,7 +28,7 @@ class Body:
         """`around` is a decorator for the function's calls."""
         self.function = function
         self.name = name
-        self.signature = inspect.signature(function)
+        self.signature = signature_of(function)
         by_name = all(parameter.kind in _BY_NAME for parameter in self.signature.parameters.values())
         self._call = function if by_name and _takes_names(function, self.signature) else self._call_positionally
         if around is not None:
@@ -81,7 +82,7 @@ def return_annotation(function: Callable[..., Any]) -> tuple[Any, str]:
     """Returns the function's return type, whatever its parameters are, and its name. Raises InvalidField."""
     function = inspect.unwrap(function)
     name = getattr(function, "__qualname__", type(function).__name__)
-    annotation = getattr(function, "__annotations__", {}).get("return", Any)
+    annotation = annotations_of(function).get("return", Any)
     try:
         hints = typing.get_type_hints(_returning(annotation), getattr(function, "__globals__", {}), include_extras=True)
     except NameError as error:
@@ -116,7 +117,7 @@ def _takes_names(function: Callable[..., Any], signature: inspect.Signature) -> 
     A decorator's wrapper may name them differently from the signature that it advertises.
     """
     try:
-        inspect.signature(function, follow_wrapped=False).bind(**signature.parameters)
+        signature_of(function, follow_wrapped=False).bind(**signature.parameters)
     except (TypeError, ValueError):
         return False
     return True

@@ -40,6 +40,7 @@ from raftsched.client.tasks.fork_guard import delays_forks
 from raftsched.client.tasks.json_type import JsonType
 from raftsched.client.tasks.layout import Layout
 from raftsched.client.tasks.unknown_fields import UnknownField, UnknownPart
+from raftsched.common.annotations import signature_of
 
 _MAX_SHOWN = 5
 # By default Pydantic refuses bytes that are not UTF-8, and writes null for an infinite number.
@@ -65,7 +66,7 @@ class Codec:
 
     def __init__(self, function: Callable[..., Any], name: str, *, warns: bool = True) -> None:
         self._name = name
-        self._signature = inspect.signature(function)
+        self._signature = signature_of(function)
         hints = _hints(function, name)
         fields = {
             parameter.name: (_type_of(parameter, hints.get(parameter.name, Any)), _is_required(parameter))

@@ -8,6 +8,7 @@ import reprlib
 from collections.abc import AsyncIterator, Callable
 
 from raftsched.client.errors import InvalidField
+from raftsched.common.annotations import signature_of
 
 logger = logging.getLogger(__name__)
 
@@ -47,7 +48,7 @@ def checked_hook(hook: Hook) -> Hook:
     if inspect.isgeneratorfunction(hook) or inspect.isasyncgenfunction(hook):
         raise InvalidField("a hook must not be a generator: its body would never run", field="hook")
     try:
-        inspect.signature(hook, follow_wrapped=False).bind()
+        signature_of(hook, follow_wrapped=False).bind()
     except TypeError:
         raise InvalidField(f"a hook is a function without arguments, not {reprlib.repr(hook)}", field="hook") from None
     except ValueError:

@@ -9,6 +9,7 @@ from typing import Any
 from raftsched.client.attempt.current import in_middleware
 from raftsched.client.context import Context
 from raftsched.client.errors import InvalidField
+from raftsched.common.annotations import signature_of
 
 Middleware = Callable[
     [Context],
@@ -22,7 +23,7 @@ def check_middleware(middleware: Middleware) -> None:
     if not callable(middleware) or inspect.iscoroutinefunction(middleware):
         raise InvalidField(f"{advice}; {reprlib.repr(middleware)} does not", field="middleware")
     try:
-        inspect.signature(middleware, follow_wrapped=False).bind("context")
+        signature_of(middleware, follow_wrapped=False).bind("context")
     except TypeError as error:
         raise InvalidField(f"{advice}: {error}", field="middleware") from None
 

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 from raftsched.client.errors import InvalidField
+from raftsched.common.annotations import signature_of
 
 
 def with_two_arguments(function: Callable[..., Any], *, is_async: bool) -> Callable[..., Any]:
@@ -18,7 +19,7 @@ def with_two_arguments(function: Callable[..., Any], *, is_async: bool) -> Calla
         decorated = _Decorated(function)
         return decorated.acall if is_async else decorated.call
     try:
-        signature = inspect.signature(function, follow_wrapped=False)
+        signature = signature_of(function, follow_wrapped=False)
     except ValueError:
         # Some functions written in C have no signature.
         return function
