@@ -591,9 +591,10 @@ type PreviewBulkActionResponse struct {
 	ExampleIds []uint64 `protobuf:"varint,5,rep,packed,name=example_ids,json=exampleIds,proto3" json:"example_ids,omitempty"`
 	// For BulkAction.due_jobs; take it from the first page. Unset if the action selects no due jobs.
 	DueJobs *DueJobs `protobuf:"bytes,6,opt,name=due_jobs,json=dueJobs,proto3" json:"due_jobs,omitempty"`
-	// The different texts in which this page has found the filter's substrings; empty if the filter has none. Show them
-	// before you ask for a confirmation. A page has the first 10, by length and then alphabetically. Add up the counts of
-	// equal texts from all pages, and keep the first 10 in that order.
+	// The different texts in which this page has found the filter's substrings, and the different errors of its failure
+	// group; empty if the filter has neither. Show them before you ask for a confirmation. A page has the first 10, by
+	// length and then alphabetically. Add up the counts of equal texts from all pages, and keep the first 10 in that
+	// order.
 	Matches []*BulkMatch `protobuf:"bytes,7,rep,name=matches,proto3" json:"matches,omitempty"`
 	// Set on every page but the last.
 	Progress *SearchProgress `protobuf:"bytes,8,opt,name=progress,proto3" json:"progress,omitempty"`

@@ -1193,7 +1193,9 @@ type Child struct {
 	// For a dead letter: the parent has gone past this failure, so a replay of the parent leaves it.
 	Handled bool `protobuf:"varint,14,opt,name=handled,proto3" json:"handled,omitempty"`
 	// The newest execution's journal, if it has one. Set only in a sample.
-	Journal       *JournalSummary `protobuf:"bytes,15,opt,name=journal,proto3" json:"journal,omitempty"`
+	Journal *JournalSummary `protobuf:"bytes,15,opt,name=journal,proto3" json:"journal,omitempty"`
+	// Like Execution.error_line.
+	ErrorLine     string `protobuf:"bytes,16,opt,name=error_line,json=errorLine,proto3" json:"error_line,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1331,6 +1333,13 @@ func (x *Child) GetJournal() *JournalSummary {
 		return x.Journal
 	}
 	return nil
+}
+
+func (x *Child) GetErrorLine() string {
+	if x != nil {
+		return x.ErrorLine
+	}
+	return ""
 }
 
 type SignalJobRequest struct {
@@ -2582,7 +2591,7 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\bchildren\x18\x01 \x03(\v2\x13.raftsched.v1.ChildR\bchildren\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x121\n" +
 	"\x06counts\x18\x03 \x01(\v2\x19.raftsched.v1.ChildCountsR\x06counts\x12\x14\n" +
-	"\x05index\x18\x04 \x01(\x04R\x05index\"\xb9\x04\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\"\xd8\x04\n" +
 	"\x05Child\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\rR\bposition\x12\x15\n" +
@@ -2600,7 +2609,9 @@ const file_raftsched_v1_child_proto_rawDesc = "" +
 	"\tfire_time\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\bfireTime\x125\n" +
 	"\bend_time\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12\x18\n" +
 	"\ahandled\x18\x0e \x01(\bR\ahandled\x126\n" +
-	"\ajournal\x18\x0f \x01(\v2\x1c.raftsched.v1.JournalSummaryR\ajournal\"\xa7\x02\n" +
+	"\ajournal\x18\x0f \x01(\v2\x1c.raftsched.v1.JournalSummaryR\ajournal\x12\x1d\n" +
+	"\n" +
+	"error_line\x18\x10 \x01(\tR\terrorLine\"\xa7\x02\n" +
 	"\x10SignalJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12)\n" +
 	"\x04name\x18\x02 \x01(\v2\x15.raftsched.v1.JobNameR\x04name\x12!\n" +

@@ -367,7 +367,8 @@ type Execution struct {
 	FireTime   *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=fire_time,json=fireTime,proto3" json:"fire_time,omitempty"`
 	LeaseTime  *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=lease_time,json=leaseTime,proto3" json:"lease_time,omitempty"`
 	StartTime  *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	EndTime    *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
+	// The end of the newest attempt. Unset if the execution was cancelled during a wait or a snooze.
+	EndTime *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
 	// Fencing token of the newest lease.
 	Token uint64 `protobuf:"fixed64,11,opt,name=token,proto3" json:"token,omitempty"`
 	// Name of the worker that holds or held the newest lease.
@@ -423,7 +424,9 @@ type Execution struct {
 	// `payload_previews`.
 	PayloadPreview string `protobuf:"bytes,34,opt,name=payload_preview,json=payloadPreview,proto3" json:"payload_preview,omitempty"`
 	// Job.key; empty if the job has none.
-	JobKey        string `protobuf:"bytes,35,opt,name=job_key,json=jobKey,proto3" json:"job_key,omitempty"`
+	JobKey string `protobuf:"bytes,35,opt,name=job_key,json=jobKey,proto3" json:"job_key,omitempty"`
+	// The line of `error` that states its cause, up to 200 characters.
+	ErrorLine     string `protobuf:"bytes,36,opt,name=error_line,json=errorLine,proto3" json:"error_line,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -720,6 +723,13 @@ func (x *Execution) GetPayloadPreview() string {
 func (x *Execution) GetJobKey() string {
 	if x != nil {
 		return x.JobKey
+	}
+	return ""
+}
+
+func (x *Execution) GetErrorLine() string {
+	if x != nil {
+		return x.ErrorLine
 	}
 	return ""
 }
@@ -1178,7 +1188,9 @@ type Attempt struct {
 	Token uint64 `protobuf:"fixed64,9,opt,name=token,proto3" json:"token,omitempty"`
 	// The last 8 KiB that the handler logged and printed. Empty for a successful attempt, except for a shell job.
 	// A running attempt has its last checkpoint. GetOutput returns more, and is live.
-	Output        string `protobuf:"bytes,10,opt,name=output,proto3" json:"output,omitempty"`
+	Output string `protobuf:"bytes,10,opt,name=output,proto3" json:"output,omitempty"`
+	// Like Execution.error_line.
+	ErrorLine     string `protobuf:"bytes,11,opt,name=error_line,json=errorLine,proto3" json:"error_line,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1279,6 +1291,13 @@ func (x *Attempt) GetToken() uint64 {
 func (x *Attempt) GetOutput() string {
 	if x != nil {
 		return x.Output
+	}
+	return ""
+}
+
+func (x *Attempt) GetErrorLine() string {
+	if x != nil {
+		return x.ErrorLine
 	}
 	return ""
 }
@@ -1416,7 +1435,8 @@ type ListExecutionsRequest struct {
 	Filter    *ExecutionFilter `protobuf:"bytes,10,opt,name=filter,proto3" json:"filter,omitempty"`
 	// Sets Execution.payload_preview.
 	PayloadPreviews bool `protobuf:"varint,30,opt,name=payload_previews,json=payloadPreviews,proto3" json:"payload_previews,omitempty"`
-	// Lists only the flows that wait for a signal, a sleep or children: the executions with Execution.waiting.
+	// Lists only the flows that wait for a signal, a sleep, children or a step's next try: the executions with
+	// Execution.waiting.
 	WaitingFlows  bool `protobuf:"varint,31,opt,name=waiting_flows,json=waitingFlows,proto3" json:"waiting_flows,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2649,6 +2669,9 @@ type ReplayDeadLettersResponse struct {
 	// In the order of the request.
 	NewExecutionIds []uint64 `protobuf:"varint,1,rep,packed,name=new_execution_ids,json=newExecutionIds,proto3" json:"new_execution_ids,omitempty"`
 	Index           uint64   `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	// The dead letters that had been replayed before, by this caller or another. The request's options had no effect on
+	// them.
+	AlreadyReplayed []uint64 `protobuf:"varint,3,rep,packed,name=already_replayed,json=alreadyReplayed,proto3" json:"already_replayed,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -2695,6 +2718,13 @@ func (x *ReplayDeadLettersResponse) GetIndex() uint64 {
 		return x.Index
 	}
 	return 0
+}
+
+func (x *ReplayDeadLettersResponse) GetAlreadyReplayed() []uint64 {
+	if x != nil {
+		return x.AlreadyReplayed
+	}
+	return nil
 }
 
 type DiscardDeadLettersRequest struct {
@@ -4005,7 +4035,7 @@ var File_raftsched_v1_execution_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\n" +
-	"\x1craftsched/v1/execution.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\xf0\v\n" +
+	"\x1craftsched/v1/execution.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\x8f\f\n" +
 	"\tExecution\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\x04R\x05jobId\x12?\n" +
@@ -4054,7 +4084,9 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\ajournal\x18  \x01(\v2\x1c.raftsched.v1.JournalSummaryR\ajournal\x12+\n" +
 	"\x11superseded_reason\x18! \x01(\tR\x10supersededReason\x12'\n" +
 	"\x0fpayload_preview\x18\" \x01(\tR\x0epayloadPreview\x12\x17\n" +
-	"\ajob_key\x18# \x01(\tR\x06jobKey\"~\n" +
+	"\ajob_key\x18# \x01(\tR\x06jobKey\x12\x1d\n" +
+	"\n" +
+	"error_line\x18$ \x01(\tR\terrorLine\"~\n" +
 	"\x0eJournalSummary\x12\x18\n" +
 	"\aentries\x18\x01 \x01(\rR\aentries\x12\x18\n" +
 	"\awarning\x18\x02 \x01(\tR\awarning\x12\x14\n" +
@@ -4102,7 +4134,7 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a<\n" +
 	"\x0eArgumentsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x83\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa2\x03\n" +
 	"\aAttempt\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x16\n" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x129\n" +
@@ -4117,7 +4149,9 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"errorClass\x12\x14\n" +
 	"\x05token\x18\t \x01(\x06R\x05token\x12\x16\n" +
 	"\x06output\x18\n" +
-	" \x01(\tR\x06output\"T\n" +
+	" \x01(\tR\x06output\x12\x1d\n" +
+	"\n" +
+	"error_line\x18\v \x01(\tR\terrorLine\"T\n" +
 	"\x13GetExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12-\n" +
 	"\x04read\x18\x02 \x01(\v2\x19.raftsched.v1.ReadOptionsR\x04read\"\xb1\x01\n" +
@@ -4238,10 +4272,11 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\n" +
 	"from_entry\x18\x05 \x01(\tR\tfromEntry\x12!\n" +
 	"\fkeep_journal\x18\x06 \x01(\bR\vkeepJournalB\r\n" +
-	"\v_request_id\"]\n" +
+	"\v_request_id\"\x88\x01\n" +
 	"\x19ReplayDeadLettersResponse\x12*\n" +
 	"\x11new_execution_ids\x18\x01 \x03(\x04R\x0fnewExecutionIds\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"s\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\x12)\n" +
+	"\x10already_replayed\x18\x03 \x03(\x04R\x0falreadyReplayed\"s\n" +
 	"\x19DiscardDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\x04R\fexecutionIds\x12\"\n" +
 	"\n" +

@@ -2194,7 +2194,9 @@ type Run struct {
 	WaitsFor string `protobuf:"bytes,10,opt,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
 	// The run is a dead letter or was cancelled, but the job has recovered from it. The success may have been removed.
 	// Set only by ListJobs with `recent_runs`.
-	HasRecovered  bool `protobuf:"varint,11,opt,name=has_recovered,json=hasRecovered,proto3" json:"has_recovered,omitempty"`
+	HasRecovered bool `protobuf:"varint,11,opt,name=has_recovered,json=hasRecovered,proto3" json:"has_recovered,omitempty"`
+	// With `waits_for`: the end of the sleep, or the wait's timeout if it has one.
+	WakeTime      *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=wake_time,json=wakeTime,proto3" json:"wake_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2304,6 +2306,13 @@ func (x *Run) GetHasRecovered() bool {
 		return x.HasRecovered
 	}
 	return false
+}
+
+func (x *Run) GetWakeTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.WakeTime
+	}
+	return nil
 }
 
 type CreateJobRequest struct {
@@ -4706,7 +4715,9 @@ type PreviewScheduleRequest struct {
 	// Only ticks after this time are returned; now when unset.
 	After *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
 	// The number of ticks to return, up to 1,000; 10 when 0.
-	Count         uint32 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	Count uint32 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	// If not 0, the annotations cover this many days, up to 400, instead of ending with the last tick.
+	MarkDays      uint32 `protobuf:"varint,4,opt,name=mark_days,json=markDays,proto3" json:"mark_days,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4762,6 +4773,13 @@ func (x *PreviewScheduleRequest) GetCount() uint32 {
 	return 0
 }
 
+func (x *PreviewScheduleRequest) GetMarkDays() uint32 {
+	if x != nil {
+		return x.MarkDays
+	}
+	return 0
+}
+
 type PreviewScheduleResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Ascending ticks, without jitter. The list is short if the schedule ends or the job reaches max_runs.
@@ -4769,7 +4787,8 @@ type PreviewScheduleResponse struct {
 	Index uint64                   `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
 	// The schedule in English words, such as "at 02:30 on Monday to Friday (Europe/Berlin)".
 	Description string `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"`
-	// Annotations on the effects of clock changes, calendars and exclusions up to the last tick, in order of time.
+	// Annotations on the effects of clock changes, calendars and exclusions, in order of time. They go up to the last
+	// tick, or cover `mark_days`.
 	Marks []*ScheduleMark `protobuf:"bytes,4,rep,name=marks,proto3" json:"marks,omitempty"`
 	// True if the search for annotations stopped early, because very many ticks are excluded.
 	MarksIncomplete bool `protobuf:"varint,5,opt,name=marks_incomplete,json=marksIncomplete,proto3" json:"marks_incomplete,omitempty"`
@@ -6022,7 +6041,7 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x14non_retryable_errors\x18\b \x03(\tR\x12nonRetryableErrors\"f\n" +
 	"\tRetention\x122\n" +
 	"\amax_age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x12%\n" +
-	"\x0emax_executions\x18\x02 \x01(\rR\rmaxExecutions\"\xc1\x03\n" +
+	"\x0emax_executions\x18\x02 \x01(\rR\rmaxExecutions\"\xfa\x03\n" +
 	"\x03Run\x12?\n" +
 	"\rscheduled_for\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\fscheduledFor\x122\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2\x18.raftsched.v1.RunOutcomeR\aoutcome\x12!\n" +
@@ -6038,7 +6057,8 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"skip_count\x18\t \x01(\x04R\tskipCount\x12\x1b\n" +
 	"\twaits_for\x18\n" +
 	" \x01(\tR\bwaitsFor\x12#\n" +
-	"\rhas_recovered\x18\v \x01(\bR\fhasRecovered\"j\n" +
+	"\rhas_recovered\x18\v \x01(\bR\fhasRecovered\x127\n" +
+	"\twake_time\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\bwakeTime\"j\n" +
 	"\x10CreateJobRequest\x12#\n" +
 	"\x03job\x18\x01 \x01(\v2\x11.raftsched.v1.JobR\x03job\x12\"\n" +
 	"\n" +
@@ -6232,11 +6252,12 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tH\x00R\trequestId\x88\x01\x01\x12)\n" +
 	"\x04name\x18\x03 \x01(\v2\x15.raftsched.v1.JobNameR\x04nameB\r\n" +
-	"\v_request_id\"\x85\x01\n" +
+	"\v_request_id\"\xa2\x01\n" +
 	"\x16PreviewScheduleRequest\x12#\n" +
 	"\x03job\x18\x01 \x01(\v2\x11.raftsched.v1.JobR\x03job\x120\n" +
 	"\x05after\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05after\x12\x14\n" +
-	"\x05count\x18\x03 \x01(\rR\x05count\"\xe0\x01\n" +
+	"\x05count\x18\x03 \x01(\rR\x05count\x12\x1b\n" +
+	"\tmark_days\x18\x04 \x01(\rR\bmarkDays\"\xe0\x01\n" +
 	"\x17PreviewScheduleResponse\x120\n" +
 	"\x05ticks\x18\x01 \x03(\v2\x1a.google.protobuf.TimestampR\x05ticks\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12 \n" +
@@ -6591,110 +6612,111 @@ var file_raftsched_v1_job_proto_depIdxs = []int32{
 	11,  // 48: raftsched.v1.Run.outcome:type_name -> raftsched.v1.RunOutcome
 	79,  // 49: raftsched.v1.Run.start_time:type_name -> google.protobuf.Timestamp
 	79,  // 50: raftsched.v1.Run.end_time:type_name -> google.protobuf.Timestamp
-	14,  // 51: raftsched.v1.CreateJobRequest.job:type_name -> raftsched.v1.Job
-	14,  // 52: raftsched.v1.CreateJobResponse.job:type_name -> raftsched.v1.Job
-	14,  // 53: raftsched.v1.BatchCreateJobsRequest.jobs:type_name -> raftsched.v1.Job
-	24,  // 54: raftsched.v1.BulkCreateJobsRequest.requests:type_name -> raftsched.v1.CreateJobRequest
-	33,  // 55: raftsched.v1.BulkCreateJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
-	31,  // 56: raftsched.v1.SendJobsRequest.sends:type_name -> raftsched.v1.Send
-	24,  // 57: raftsched.v1.Send.request:type_name -> raftsched.v1.CreateJobRequest
-	64,  // 58: raftsched.v1.Send.change_schedules:type_name -> raftsched.v1.ChangeSchedulesRequest
-	33,  // 59: raftsched.v1.SendJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
-	25,  // 60: raftsched.v1.CreateOutcome.created:type_name -> raftsched.v1.CreateJobResponse
-	34,  // 61: raftsched.v1.CreateOutcome.error:type_name -> raftsched.v1.CreateError
-	65,  // 62: raftsched.v1.CreateOutcome.changed_schedules:type_name -> raftsched.v1.ChangeSchedulesResponse
-	81,  // 63: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
-	38,  // 64: raftsched.v1.GetJobRequest.name:type_name -> raftsched.v1.JobName
-	37,  // 65: raftsched.v1.GetJobRequest.created_by:type_name -> raftsched.v1.CreateRequestId
-	35,  // 66: raftsched.v1.GetJobRequest.read:type_name -> raftsched.v1.ReadOptions
-	14,  // 67: raftsched.v1.GetJobResponse.job:type_name -> raftsched.v1.Job
-	42,  // 68: raftsched.v1.ListJobsRequest.filter:type_name -> raftsched.v1.JobFilter
-	35,  // 69: raftsched.v1.ListJobsRequest.read:type_name -> raftsched.v1.ReadOptions
-	12,  // 70: raftsched.v1.ListJobsRequest.order:type_name -> raftsched.v1.JobOrder
-	10,  // 71: raftsched.v1.JobFilter.state:type_name -> raftsched.v1.JobState
-	76,  // 72: raftsched.v1.JobFilter.labels:type_name -> raftsched.v1.JobFilter.LabelsEntry
-	11,  // 73: raftsched.v1.JobFilter.last_outcomes:type_name -> raftsched.v1.RunOutcome
-	77,  // 74: raftsched.v1.JobFilter.arguments:type_name -> raftsched.v1.JobFilter.ArgumentsEntry
-	14,  // 75: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
-	41,  // 76: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	38,  // 77: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 78: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
-	14,  // 79: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
-	82,  // 80: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
-	38,  // 81: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
-	14,  // 82: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 83: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 84: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 85: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 86: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 87: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
-	79,  // 88: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
-	79,  // 89: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
-	38,  // 90: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 91: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 92: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 93: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
-	79,  // 94: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
-	79,  // 95: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
-	61,  // 96: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
-	13,  // 97: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
-	79,  // 98: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
-	79,  // 99: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
-	14,  // 100: raftsched.v1.ScheduleChange.save:type_name -> raftsched.v1.Job
-	80,  // 101: raftsched.v1.ScheduleChange.age:type_name -> google.protobuf.Duration
-	63,  // 102: raftsched.v1.ChangeSchedulesRequest.changes:type_name -> raftsched.v1.ScheduleChange
-	66,  // 103: raftsched.v1.ChangeSchedulesResponse.results:type_name -> raftsched.v1.ScheduleResult
-	79,  // 104: raftsched.v1.ScheduleResult.next_run_time:type_name -> google.protobuf.Timestamp
-	35,  // 105: raftsched.v1.ListSchedulesRequest.read:type_name -> raftsched.v1.ReadOptions
-	14,  // 106: raftsched.v1.ListSchedulesResponse.jobs:type_name -> raftsched.v1.Job
-	14,  // 107: raftsched.v1.TaskSettings.job:type_name -> raftsched.v1.Job
-	69,  // 108: raftsched.v1.RefreshSchedulesRequest.task:type_name -> raftsched.v1.TaskSettings
-	78,  // 109: raftsched.v1.RefreshSchedulesResponse.conflicts:type_name -> raftsched.v1.RefreshSchedulesResponse.ConflictsEntry
-	69,  // 110: raftsched.v1.CheckSchedulesRequest.tasks:type_name -> raftsched.v1.TaskSettings
-	74,  // 111: raftsched.v1.CheckSchedulesResponse.needs:type_name -> raftsched.v1.ScheduleNeeds
-	24,  // 112: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
-	26,  // 113: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
-	28,  // 114: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
-	30,  // 115: raftsched.v1.JobService.SendJobs:input_type -> raftsched.v1.SendJobsRequest
-	36,  // 116: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
-	40,  // 117: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
-	44,  // 118: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
-	46,  // 119: raftsched.v1.JobService.CancelJobsByKey:input_type -> raftsched.v1.CancelJobsByKeyRequest
-	48,  // 120: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
-	50,  // 121: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
-	52,  // 122: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
-	54,  // 123: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
-	56,  // 124: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
-	58,  // 125: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
-	59,  // 126: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
-	64,  // 127: raftsched.v1.JobService.ChangeSchedules:input_type -> raftsched.v1.ChangeSchedulesRequest
-	67,  // 128: raftsched.v1.JobService.ListSchedules:input_type -> raftsched.v1.ListSchedulesRequest
-	70,  // 129: raftsched.v1.JobService.RefreshSchedules:input_type -> raftsched.v1.RefreshSchedulesRequest
-	72,  // 130: raftsched.v1.JobService.CheckSchedules:input_type -> raftsched.v1.CheckSchedulesRequest
-	25,  // 131: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
-	27,  // 132: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
-	29,  // 133: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
-	32,  // 134: raftsched.v1.JobService.SendJobs:output_type -> raftsched.v1.SendJobsResponse
-	39,  // 135: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
-	43,  // 136: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
-	45,  // 137: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
-	47,  // 138: raftsched.v1.JobService.CancelJobsByKey:output_type -> raftsched.v1.CancelJobsByKeyResponse
-	49,  // 139: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
-	51,  // 140: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
-	53,  // 141: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
-	55,  // 142: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
-	57,  // 143: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
-	62,  // 144: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
-	60,  // 145: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
-	65,  // 146: raftsched.v1.JobService.ChangeSchedules:output_type -> raftsched.v1.ChangeSchedulesResponse
-	68,  // 147: raftsched.v1.JobService.ListSchedules:output_type -> raftsched.v1.ListSchedulesResponse
-	71,  // 148: raftsched.v1.JobService.RefreshSchedules:output_type -> raftsched.v1.RefreshSchedulesResponse
-	73,  // 149: raftsched.v1.JobService.CheckSchedules:output_type -> raftsched.v1.CheckSchedulesResponse
-	131, // [131:150] is the sub-list for method output_type
-	112, // [112:131] is the sub-list for method input_type
-	112, // [112:112] is the sub-list for extension type_name
-	112, // [112:112] is the sub-list for extension extendee
-	0,   // [0:112] is the sub-list for field type_name
+	79,  // 51: raftsched.v1.Run.wake_time:type_name -> google.protobuf.Timestamp
+	14,  // 52: raftsched.v1.CreateJobRequest.job:type_name -> raftsched.v1.Job
+	14,  // 53: raftsched.v1.CreateJobResponse.job:type_name -> raftsched.v1.Job
+	14,  // 54: raftsched.v1.BatchCreateJobsRequest.jobs:type_name -> raftsched.v1.Job
+	24,  // 55: raftsched.v1.BulkCreateJobsRequest.requests:type_name -> raftsched.v1.CreateJobRequest
+	33,  // 56: raftsched.v1.BulkCreateJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
+	31,  // 57: raftsched.v1.SendJobsRequest.sends:type_name -> raftsched.v1.Send
+	24,  // 58: raftsched.v1.Send.request:type_name -> raftsched.v1.CreateJobRequest
+	64,  // 59: raftsched.v1.Send.change_schedules:type_name -> raftsched.v1.ChangeSchedulesRequest
+	33,  // 60: raftsched.v1.SendJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
+	25,  // 61: raftsched.v1.CreateOutcome.created:type_name -> raftsched.v1.CreateJobResponse
+	34,  // 62: raftsched.v1.CreateOutcome.error:type_name -> raftsched.v1.CreateError
+	65,  // 63: raftsched.v1.CreateOutcome.changed_schedules:type_name -> raftsched.v1.ChangeSchedulesResponse
+	81,  // 64: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
+	38,  // 65: raftsched.v1.GetJobRequest.name:type_name -> raftsched.v1.JobName
+	37,  // 66: raftsched.v1.GetJobRequest.created_by:type_name -> raftsched.v1.CreateRequestId
+	35,  // 67: raftsched.v1.GetJobRequest.read:type_name -> raftsched.v1.ReadOptions
+	14,  // 68: raftsched.v1.GetJobResponse.job:type_name -> raftsched.v1.Job
+	42,  // 69: raftsched.v1.ListJobsRequest.filter:type_name -> raftsched.v1.JobFilter
+	35,  // 70: raftsched.v1.ListJobsRequest.read:type_name -> raftsched.v1.ReadOptions
+	12,  // 71: raftsched.v1.ListJobsRequest.order:type_name -> raftsched.v1.JobOrder
+	10,  // 72: raftsched.v1.JobFilter.state:type_name -> raftsched.v1.JobState
+	76,  // 73: raftsched.v1.JobFilter.labels:type_name -> raftsched.v1.JobFilter.LabelsEntry
+	11,  // 74: raftsched.v1.JobFilter.last_outcomes:type_name -> raftsched.v1.RunOutcome
+	77,  // 75: raftsched.v1.JobFilter.arguments:type_name -> raftsched.v1.JobFilter.ArgumentsEntry
+	14,  // 76: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
+	41,  // 77: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	38,  // 78: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 79: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
+	14,  // 80: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
+	82,  // 81: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
+	38,  // 82: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
+	14,  // 83: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 84: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 85: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 86: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 87: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 88: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
+	79,  // 89: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
+	79,  // 90: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
+	38,  // 91: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 92: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 93: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 94: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
+	79,  // 95: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
+	79,  // 96: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
+	61,  // 97: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
+	13,  // 98: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
+	79,  // 99: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
+	79,  // 100: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
+	14,  // 101: raftsched.v1.ScheduleChange.save:type_name -> raftsched.v1.Job
+	80,  // 102: raftsched.v1.ScheduleChange.age:type_name -> google.protobuf.Duration
+	63,  // 103: raftsched.v1.ChangeSchedulesRequest.changes:type_name -> raftsched.v1.ScheduleChange
+	66,  // 104: raftsched.v1.ChangeSchedulesResponse.results:type_name -> raftsched.v1.ScheduleResult
+	79,  // 105: raftsched.v1.ScheduleResult.next_run_time:type_name -> google.protobuf.Timestamp
+	35,  // 106: raftsched.v1.ListSchedulesRequest.read:type_name -> raftsched.v1.ReadOptions
+	14,  // 107: raftsched.v1.ListSchedulesResponse.jobs:type_name -> raftsched.v1.Job
+	14,  // 108: raftsched.v1.TaskSettings.job:type_name -> raftsched.v1.Job
+	69,  // 109: raftsched.v1.RefreshSchedulesRequest.task:type_name -> raftsched.v1.TaskSettings
+	78,  // 110: raftsched.v1.RefreshSchedulesResponse.conflicts:type_name -> raftsched.v1.RefreshSchedulesResponse.ConflictsEntry
+	69,  // 111: raftsched.v1.CheckSchedulesRequest.tasks:type_name -> raftsched.v1.TaskSettings
+	74,  // 112: raftsched.v1.CheckSchedulesResponse.needs:type_name -> raftsched.v1.ScheduleNeeds
+	24,  // 113: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
+	26,  // 114: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
+	28,  // 115: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
+	30,  // 116: raftsched.v1.JobService.SendJobs:input_type -> raftsched.v1.SendJobsRequest
+	36,  // 117: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
+	40,  // 118: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
+	44,  // 119: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
+	46,  // 120: raftsched.v1.JobService.CancelJobsByKey:input_type -> raftsched.v1.CancelJobsByKeyRequest
+	48,  // 121: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
+	50,  // 122: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
+	52,  // 123: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
+	54,  // 124: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
+	56,  // 125: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
+	58,  // 126: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
+	59,  // 127: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
+	64,  // 128: raftsched.v1.JobService.ChangeSchedules:input_type -> raftsched.v1.ChangeSchedulesRequest
+	67,  // 129: raftsched.v1.JobService.ListSchedules:input_type -> raftsched.v1.ListSchedulesRequest
+	70,  // 130: raftsched.v1.JobService.RefreshSchedules:input_type -> raftsched.v1.RefreshSchedulesRequest
+	72,  // 131: raftsched.v1.JobService.CheckSchedules:input_type -> raftsched.v1.CheckSchedulesRequest
+	25,  // 132: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
+	27,  // 133: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
+	29,  // 134: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
+	32,  // 135: raftsched.v1.JobService.SendJobs:output_type -> raftsched.v1.SendJobsResponse
+	39,  // 136: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
+	43,  // 137: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
+	45,  // 138: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
+	47,  // 139: raftsched.v1.JobService.CancelJobsByKey:output_type -> raftsched.v1.CancelJobsByKeyResponse
+	49,  // 140: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
+	51,  // 141: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
+	53,  // 142: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
+	55,  // 143: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
+	57,  // 144: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
+	62,  // 145: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
+	60,  // 146: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
+	65,  // 147: raftsched.v1.JobService.ChangeSchedules:output_type -> raftsched.v1.ChangeSchedulesResponse
+	68,  // 148: raftsched.v1.JobService.ListSchedules:output_type -> raftsched.v1.ListSchedulesResponse
+	71,  // 149: raftsched.v1.JobService.RefreshSchedules:output_type -> raftsched.v1.RefreshSchedulesResponse
+	73,  // 150: raftsched.v1.JobService.CheckSchedules:output_type -> raftsched.v1.CheckSchedulesResponse
+	132, // [132:151] is the sub-list for method output_type
+	113, // [113:132] is the sub-list for method input_type
+	113, // [113:113] is the sub-list for extension type_name
+	113, // [113:113] is the sub-list for extension extendee
+	0,   // [0:113] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_job_proto_init() }

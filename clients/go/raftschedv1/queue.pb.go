@@ -108,9 +108,11 @@ type QueueStatus struct {
 	OldestReadyAge *durationpb.Duration `protobuf:"bytes,5,opt,name=oldest_ready_age,json=oldestReadyAge,proto3" json:"oldest_ready_age,omitempty"`
 	Rates          *QueueRates          `protobuf:"bytes,6,opt,name=rates,proto3" json:"rates,omitempty"`
 	// Unset unless the queue is paused.
-	Pause         *QueuePause `protobuf:"bytes,7,opt,name=pause,proto3" json:"pause,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Pause *QueuePause `protobuf:"bytes,7,opt,name=pause,proto3" json:"pause,omitempty"`
+	// The namespaces whose executions wait for a worker; the first 20 by name.
+	WaitingNamespaces []string `protobuf:"bytes,8,rep,name=waiting_namespaces,json=waitingNamespaces,proto3" json:"waiting_namespaces,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *QueueStatus) Reset() {
@@ -188,6 +190,13 @@ func (x *QueueStatus) GetRates() *QueueRates {
 func (x *QueueStatus) GetPause() *QueuePause {
 	if x != nil {
 		return x.Pause
+	}
+	return nil
+}
+
+func (x *QueueStatus) GetWaitingNamespaces() []string {
+	if x != nil {
+		return x.WaitingNamespaces
 	}
 	return nil
 }
@@ -2256,7 +2265,7 @@ var File_raftsched_v1_queue_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_queue_proto_rawDesc = "" +
 	"\n" +
-	"\x18raftsched/v1/queue.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1araftsched/v1/cluster.proto\x1a\x16raftsched/v1/job.proto\"\x90\x02\n" +
+	"\x18raftsched/v1/queue.proto\x12\fraftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1araftsched/v1/cluster.proto\x1a\x16raftsched/v1/job.proto\"\xbf\x02\n" +
 	"\vQueueStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05ready\x18\x02 \x01(\x04R\x05ready\x12\x18\n" +
@@ -2264,7 +2273,8 @@ const file_raftsched_v1_queue_proto_rawDesc = "" +
 	"\aworkers\x18\x04 \x01(\rR\aworkers\x12C\n" +
 	"\x10oldest_ready_age\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x0eoldestReadyAge\x12.\n" +
 	"\x05rates\x18\x06 \x01(\v2\x18.raftsched.v1.QueueRatesR\x05rates\x12.\n" +
-	"\x05pause\x18\a \x01(\v2\x18.raftsched.v1.QueuePauseR\x05pause\"\x98\x01\n" +
+	"\x05pause\x18\a \x01(\v2\x18.raftsched.v1.QueuePauseR\x05pause\x12-\n" +
+	"\x12waiting_namespaces\x18\b \x03(\tR\x11waitingNamespaces\"\x98\x01\n" +
 	"\n" +
 	"QueueRates\x12\x1e\n" +
 	"\vready_per_s\x18\x01 \x01(\x01R\treadyPerS\x12 \n" +

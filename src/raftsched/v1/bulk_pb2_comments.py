@@ -36,7 +36,7 @@ COMMENTS = {
     'raftsched.v1.PreviewBulkActionResponse.newest_id': 'For BulkAction.newest_id; the same on all pages.',
     'raftsched.v1.PreviewBulkActionResponse.example_ids': "The ids of the page's first 10 matches. A due job that has not fired is omitted, because it has no execution id yet.",
     'raftsched.v1.PreviewBulkActionResponse.due_jobs': 'For BulkAction.due_jobs; take it from the first page. Unset if the action selects no due jobs.',
-    'raftsched.v1.PreviewBulkActionResponse.matches': "The different texts in which this page has found the filter's substrings; empty if the filter has none. Show them before you ask for a confirmation. A page has the first 10, by length and then alphabetically. Add up the counts of equal texts from all pages, and keep the first 10 in that order.",
+    'raftsched.v1.PreviewBulkActionResponse.matches': "The different texts in which this page has found the filter's substrings, and the different errors of its failure group; empty if the filter has neither. Show them before you ask for a confirmation. A page has the first 10, by length and then alphabetically. Add up the counts of equal texts from all pages, and keep the first 10 in that order.",
     'raftsched.v1.PreviewBulkActionResponse.progress': 'Set on every page but the last.',
     'raftsched.v1.PreviewBulkActionResponse.counted': "An opaque text that identifies this page's matches, for CreateBulkActionRequest.counted. Empty during an upgrade, until the cluster supports that field.",
     'raftsched.v1.BulkMatch': 'One of the different texts that a substring matches.',

@@ -220,7 +220,7 @@ class ListChildrenResponse(_message.Message):
     def __init__(self, children: _Optional[_Iterable[_Union[Child, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., counts: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class Child(_message.Message):
-    __slots__ = ("key", "position", "job_id", "handler", "state", "execution_id", "result", "encoding", "error", "error_class", "children", "fire_time", "end_time", "handled", "journal")
+    __slots__ = ("key", "position", "job_id", "handler", "state", "execution_id", "result", "encoding", "error", "error_class", "children", "fire_time", "end_time", "handled", "journal", "error_line")
     KEY_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
@@ -236,6 +236,7 @@ class Child(_message.Message):
     END_TIME_FIELD_NUMBER: _ClassVar[int]
     HANDLED_FIELD_NUMBER: _ClassVar[int]
     JOURNAL_FIELD_NUMBER: _ClassVar[int]
+    ERROR_LINE_FIELD_NUMBER: _ClassVar[int]
     key: str
     position: int
     job_id: int
@@ -251,7 +252,8 @@ class Child(_message.Message):
     end_time: _timestamp_pb2.Timestamp
     handled: bool
     journal: _execution_pb2.JournalSummary
-    def __init__(self, key: _Optional[str] = ..., position: _Optional[int] = ..., job_id: _Optional[int] = ..., handler: _Optional[str] = ..., state: _Optional[_Union[_job_pb2.JobState, str]] = ..., execution_id: _Optional[int] = ..., result: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., error: _Optional[str] = ..., error_class: _Optional[str] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., fire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., handled: bool = ..., journal: _Optional[_Union[_execution_pb2.JournalSummary, _Mapping]] = ...) -> None: ...
+    error_line: str
+    def __init__(self, key: _Optional[str] = ..., position: _Optional[int] = ..., job_id: _Optional[int] = ..., handler: _Optional[str] = ..., state: _Optional[_Union[_job_pb2.JobState, str]] = ..., execution_id: _Optional[int] = ..., result: _Optional[bytes] = ..., encoding: _Optional[_Union[_execution_pb2.ResultEncoding, str]] = ..., error: _Optional[str] = ..., error_class: _Optional[str] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., fire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., handled: bool = ..., journal: _Optional[_Union[_execution_pb2.JournalSummary, _Mapping]] = ..., error_line: _Optional[str] = ...) -> None: ...
 
 class SignalJobRequest(_message.Message):
     __slots__ = ("id", "name", "execution_id", "signal", "value", "encoding", "request_id", "distinct")

@@ -55,6 +55,7 @@ COMMENTS = {
     'raftsched.v1.Child.fire_time': 'When the newest execution was created, and when it ended. Set only in a sample.',
     'raftsched.v1.Child.handled': 'For a dead letter: the parent has gone past this failure, so a replay of the parent leaves it.',
     'raftsched.v1.Child.journal': "The newest execution's journal, if it has one. Set only in a sample.",
+    'raftsched.v1.Child.error_line': 'Like Execution.error_line.',
     'raftsched.v1.SignalJobRequest.id': 'A job that runs once, by id or by name. For a recurring job, name one of its executions instead.',
     'raftsched.v1.SignalJobRequest.signal': '1–200 characters. A job, or an execution of a recurring job, takes up to 100 signals.',
     'raftsched.v1.SignalJobRequest.value': 'Up to 64 KiB.',

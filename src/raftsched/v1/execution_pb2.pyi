@@ -97,7 +97,7 @@ RESULT_ENCODING_JSON: ResultEncoding
 RESULT_ENCODING_JSON_BYTES: ResultEncoding
 
 class Execution(_message.Message):
-    __slots__ = ("id", "job_id", "scheduled_for", "state", "attempt", "lost_leases", "fire_time", "lease_time", "start_time", "end_time", "token", "worker", "error", "retry_time", "replayed_as", "cause", "attempts", "cancel_requested", "discarded", "wait_reason", "job_name", "workflow_id", "workflow_name", "step", "namespace", "handler", "queue", "error_class", "failure_group", "change_time", "progress", "parent", "children", "waiting", "journal", "superseded_reason", "payload_preview", "job_key")
+    __slots__ = ("id", "job_id", "scheduled_for", "state", "attempt", "lost_leases", "fire_time", "lease_time", "start_time", "end_time", "token", "worker", "error", "retry_time", "replayed_as", "cause", "attempts", "cancel_requested", "discarded", "wait_reason", "job_name", "workflow_id", "workflow_name", "step", "namespace", "handler", "queue", "error_class", "failure_group", "change_time", "progress", "parent", "children", "waiting", "journal", "superseded_reason", "payload_preview", "job_key", "error_line")
     ID_FIELD_NUMBER: _ClassVar[int]
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
     SCHEDULED_FOR_FIELD_NUMBER: _ClassVar[int]
@@ -136,6 +136,7 @@ class Execution(_message.Message):
     SUPERSEDED_REASON_FIELD_NUMBER: _ClassVar[int]
     PAYLOAD_PREVIEW_FIELD_NUMBER: _ClassVar[int]
     JOB_KEY_FIELD_NUMBER: _ClassVar[int]
+    ERROR_LINE_FIELD_NUMBER: _ClassVar[int]
     id: int
     job_id: int
     scheduled_for: _timestamp_pb2.Timestamp
@@ -174,7 +175,8 @@ class Execution(_message.Message):
     superseded_reason: str
     payload_preview: str
     job_key: str
-    def __init__(self, id: _Optional[int] = ..., job_id: _Optional[int] = ..., scheduled_for: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[_Union[ExecutionState, str]] = ..., attempt: _Optional[int] = ..., lost_leases: _Optional[int] = ..., fire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., lease_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., token: _Optional[int] = ..., worker: _Optional[str] = ..., error: _Optional[str] = ..., retry_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., replayed_as: _Optional[int] = ..., cause: _Optional[_Union[ExecutionCause, str]] = ..., attempts: _Optional[_Iterable[_Union[Attempt, _Mapping]]] = ..., cancel_requested: bool = ..., discarded: bool = ..., wait_reason: _Optional[str] = ..., job_name: _Optional[str] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., error_class: _Optional[str] = ..., failure_group: _Optional[str] = ..., change_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., progress: _Optional[_Union[Progress, _Mapping]] = ..., parent: _Optional[_Union[_job_pb2.Parent, _Mapping]] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., waiting: _Optional[_Union[Waiting, _Mapping]] = ..., journal: _Optional[_Union[JournalSummary, _Mapping]] = ..., superseded_reason: _Optional[str] = ..., payload_preview: _Optional[str] = ..., job_key: _Optional[str] = ...) -> None: ...
+    error_line: str
+    def __init__(self, id: _Optional[int] = ..., job_id: _Optional[int] = ..., scheduled_for: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[_Union[ExecutionState, str]] = ..., attempt: _Optional[int] = ..., lost_leases: _Optional[int] = ..., fire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., lease_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., token: _Optional[int] = ..., worker: _Optional[str] = ..., error: _Optional[str] = ..., retry_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., replayed_as: _Optional[int] = ..., cause: _Optional[_Union[ExecutionCause, str]] = ..., attempts: _Optional[_Iterable[_Union[Attempt, _Mapping]]] = ..., cancel_requested: bool = ..., discarded: bool = ..., wait_reason: _Optional[str] = ..., job_name: _Optional[str] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., error_class: _Optional[str] = ..., failure_group: _Optional[str] = ..., change_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., progress: _Optional[_Union[Progress, _Mapping]] = ..., parent: _Optional[_Union[_job_pb2.Parent, _Mapping]] = ..., children: _Optional[_Union[_job_pb2.ChildCounts, _Mapping]] = ..., waiting: _Optional[_Union[Waiting, _Mapping]] = ..., journal: _Optional[_Union[JournalSummary, _Mapping]] = ..., superseded_reason: _Optional[str] = ..., payload_preview: _Optional[str] = ..., job_key: _Optional[str] = ..., error_line: _Optional[str] = ...) -> None: ...
 
 class JournalSummary(_message.Message):
     __slots__ = ("entries", "warning", "round", "may_lack_step")
@@ -273,7 +275,7 @@ class ExecutionFilter(_message.Message):
     def __init__(self, namespace: _Optional[str] = ..., states: _Optional[_Iterable[_Union[ExecutionState, str]]] = ..., handler: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., error_class: _Optional[str] = ..., error_contains: _Optional[str] = ..., failure_group: _Optional[str] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., name_contains: _Optional[str] = ..., unresolved: bool = ..., search_steps: bool = ..., parent_job_id: _Optional[int] = ..., text: _Optional[str] = ..., payload_contains: _Optional[str] = ..., key: _Optional[str] = ..., arguments: _Optional[_Mapping[str, str]] = ..., retrying: bool = ...) -> None: ...
 
 class Attempt(_message.Message):
-    __slots__ = ("number", "worker", "lease_time", "start_time", "end_time", "outcome", "error", "error_class", "token", "output")
+    __slots__ = ("number", "worker", "lease_time", "start_time", "end_time", "outcome", "error", "error_class", "token", "output", "error_line")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     WORKER_FIELD_NUMBER: _ClassVar[int]
     LEASE_TIME_FIELD_NUMBER: _ClassVar[int]
@@ -284,6 +286,7 @@ class Attempt(_message.Message):
     ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     OUTPUT_FIELD_NUMBER: _ClassVar[int]
+    ERROR_LINE_FIELD_NUMBER: _ClassVar[int]
     number: int
     worker: str
     lease_time: _timestamp_pb2.Timestamp
@@ -294,7 +297,8 @@ class Attempt(_message.Message):
     error_class: str
     token: int
     output: str
-    def __init__(self, number: _Optional[int] = ..., worker: _Optional[str] = ..., lease_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., outcome: _Optional[_Union[AttemptOutcome, str]] = ..., error: _Optional[str] = ..., error_class: _Optional[str] = ..., token: _Optional[int] = ..., output: _Optional[str] = ...) -> None: ...
+    error_line: str
+    def __init__(self, number: _Optional[int] = ..., worker: _Optional[str] = ..., lease_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., outcome: _Optional[_Union[AttemptOutcome, str]] = ..., error: _Optional[str] = ..., error_class: _Optional[str] = ..., token: _Optional[int] = ..., output: _Optional[str] = ..., error_line: _Optional[str] = ...) -> None: ...
 
 class GetExecutionRequest(_message.Message):
     __slots__ = ("id", "read")
@@ -537,12 +541,14 @@ class ReplayDeadLettersRequest(_message.Message):
     def __init__(self, execution_ids: _Optional[_Iterable[int]] = ..., request_id: _Optional[str] = ..., keep_progress: bool = ..., afresh: bool = ..., from_entry: _Optional[str] = ..., keep_journal: bool = ...) -> None: ...
 
 class ReplayDeadLettersResponse(_message.Message):
-    __slots__ = ("new_execution_ids", "index")
+    __slots__ = ("new_execution_ids", "index", "already_replayed")
     NEW_EXECUTION_IDS_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    ALREADY_REPLAYED_FIELD_NUMBER: _ClassVar[int]
     new_execution_ids: _containers.RepeatedScalarFieldContainer[int]
     index: int
-    def __init__(self, new_execution_ids: _Optional[_Iterable[int]] = ..., index: _Optional[int] = ...) -> None: ...
+    already_replayed: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, new_execution_ids: _Optional[_Iterable[int]] = ..., index: _Optional[int] = ..., already_replayed: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class DiscardDeadLettersRequest(_message.Message):
     __slots__ = ("execution_ids", "request_id")

@@ -436,7 +436,7 @@ class Retention(_message.Message):
     def __init__(self, max_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_executions: _Optional[int] = ...) -> None: ...
 
 class Run(_message.Message):
-    __slots__ = ("scheduled_for", "outcome", "execution_id", "attempt", "start_time", "end_time", "error", "skip_reason", "skip_count", "waits_for", "has_recovered")
+    __slots__ = ("scheduled_for", "outcome", "execution_id", "attempt", "start_time", "end_time", "error", "skip_reason", "skip_count", "waits_for", "has_recovered", "wake_time")
     SCHEDULED_FOR_FIELD_NUMBER: _ClassVar[int]
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
@@ -448,6 +448,7 @@ class Run(_message.Message):
     SKIP_COUNT_FIELD_NUMBER: _ClassVar[int]
     WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
     HAS_RECOVERED_FIELD_NUMBER: _ClassVar[int]
+    WAKE_TIME_FIELD_NUMBER: _ClassVar[int]
     scheduled_for: _timestamp_pb2.Timestamp
     outcome: RunOutcome
     execution_id: int
@@ -459,7 +460,8 @@ class Run(_message.Message):
     skip_count: int
     waits_for: str
     has_recovered: bool
-    def __init__(self, scheduled_for: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., outcome: _Optional[_Union[RunOutcome, str]] = ..., execution_id: _Optional[int] = ..., attempt: _Optional[int] = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., error: _Optional[str] = ..., skip_reason: _Optional[str] = ..., skip_count: _Optional[int] = ..., waits_for: _Optional[str] = ..., has_recovered: bool = ...) -> None: ...
+    wake_time: _timestamp_pb2.Timestamp
+    def __init__(self, scheduled_for: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., outcome: _Optional[_Union[RunOutcome, str]] = ..., execution_id: _Optional[int] = ..., attempt: _Optional[int] = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., error: _Optional[str] = ..., skip_reason: _Optional[str] = ..., skip_count: _Optional[int] = ..., waits_for: _Optional[str] = ..., has_recovered: bool = ..., wake_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class CreateJobRequest(_message.Message):
     __slots__ = ("job", "request_id")
@@ -856,14 +858,16 @@ class DeleteJobRequest(_message.Message):
     def __init__(self, id: _Optional[int] = ..., request_id: _Optional[str] = ..., name: _Optional[_Union[JobName, _Mapping]] = ...) -> None: ...
 
 class PreviewScheduleRequest(_message.Message):
-    __slots__ = ("job", "after", "count")
+    __slots__ = ("job", "after", "count", "mark_days")
     JOB_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
+    MARK_DAYS_FIELD_NUMBER: _ClassVar[int]
     job: Job
     after: _timestamp_pb2.Timestamp
     count: int
-    def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., after: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., count: _Optional[int] = ...) -> None: ...
+    mark_days: int
+    def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., after: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., count: _Optional[int] = ..., mark_days: _Optional[int] = ...) -> None: ...
 
 class PreviewScheduleResponse(_message.Message):
     __slots__ = ("ticks", "index", "description", "marks", "marks_incomplete")

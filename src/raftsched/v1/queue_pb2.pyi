@@ -32,7 +32,7 @@ HANDLER_ORDER_P95: HandlerOrder
 HANDLER_ORDER_NAME: HandlerOrder
 
 class QueueStatus(_message.Message):
-    __slots__ = ("name", "ready", "running", "workers", "oldest_ready_age", "rates", "pause")
+    __slots__ = ("name", "ready", "running", "workers", "oldest_ready_age", "rates", "pause", "waiting_namespaces")
     NAME_FIELD_NUMBER: _ClassVar[int]
     READY_FIELD_NUMBER: _ClassVar[int]
     RUNNING_FIELD_NUMBER: _ClassVar[int]
@@ -40,6 +40,7 @@ class QueueStatus(_message.Message):
     OLDEST_READY_AGE_FIELD_NUMBER: _ClassVar[int]
     RATES_FIELD_NUMBER: _ClassVar[int]
     PAUSE_FIELD_NUMBER: _ClassVar[int]
+    WAITING_NAMESPACES_FIELD_NUMBER: _ClassVar[int]
     name: str
     ready: int
     running: int
@@ -47,7 +48,8 @@ class QueueStatus(_message.Message):
     oldest_ready_age: _duration_pb2.Duration
     rates: QueueRates
     pause: QueuePause
-    def __init__(self, name: _Optional[str] = ..., ready: _Optional[int] = ..., running: _Optional[int] = ..., workers: _Optional[int] = ..., oldest_ready_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., rates: _Optional[_Union[QueueRates, _Mapping]] = ..., pause: _Optional[_Union[QueuePause, _Mapping]] = ...) -> None: ...
+    waiting_namespaces: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., ready: _Optional[int] = ..., running: _Optional[int] = ..., workers: _Optional[int] = ..., oldest_ready_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., rates: _Optional[_Union[QueueRates, _Mapping]] = ..., pause: _Optional[_Union[QueuePause, _Mapping]] = ..., waiting_namespaces: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class QueueRates(_message.Message):
     __slots__ = ("ready_per_s", "leased_per_s", "succeeded_per_s", "failed_per_s")

@@ -16,6 +16,7 @@ COMMENTS = {
     'raftsched.v1.QueueStatus.workers': 'Workers that serve the queue, in the whole cluster.',
     'raftsched.v1.QueueStatus.oldest_ready_age': 'The longest wait among those in `ready`; unset if there are none. A retry counts from the end of its backoff.',
     'raftsched.v1.QueueStatus.pause': 'Unset unless the queue is paused.',
+    'raftsched.v1.QueueStatus.waiting_namespaces': 'The namespaces whose executions wait for a worker; the first 20 by name.',
     'raftsched.v1.QueueRates': 'Executions per second in the whole cluster, over about the last minute. A node that started more recently measures from its start.',
     'raftsched.v1.QueueRates.ready_per_s': 'Executions that became ready, retries included.',
     'raftsched.v1.QueueRates.failed_per_s': 'Attempts that failed or timed out.',
