@@ -4,7 +4,7 @@ import asyncio
 import gc
 from collections.abc import Iterator
 from functools import partial
-from types import BuiltinMethodType, FunctionType, MethodType
+from types import BuiltinMethodType, CoroutineType, FunctionType, MethodType
 from typing import Any
 
 
@@ -25,6 +25,14 @@ def gathers_of(task: asyncio.Future[Any] | None) -> list[asyncio.Future[Any]]:
 def is_left_by_gather(task: asyncio.Future[Any] | None) -> bool:
     """Whether the task works for a `gather` that has already raised the error of another task."""
     return any(gather.done() for gather in gathers_of(task))
+
+
+def coroutines_of(task: asyncio.Future[Any]) -> Iterator["CoroutineType[Any, Any, Any]"]:
+    """Yields the task's stack, from the outside in. A worker wraps its own coroutine in a `Sliced`."""
+    coroutine: Any = task.get_coro() if isinstance(task, asyncio.Task) else None
+    while hasattr(coroutine, "cr_await"):
+        yield coroutine
+        coroutine = coroutine.cr_await
 
 
 def _notified_by(future: asyncio.Future[Any]) -> asyncio.Future[Any] | None:

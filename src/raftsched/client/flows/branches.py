@@ -11,9 +11,9 @@ from typing import Any
 from weakref import WeakSet
 
 # The packages that call a handler.
-_CALLERS = ("raftsched.client.worker.", "raftsched.testing.")
+CALLERS = ("raftsched.client.worker.", "raftsched.testing.")
 # The frames beyond these modules belong to the event loop's thread, and not to the current task.
-_LOOPS = ("asyncio.events", "asyncio.runners")
+LOOPS = ("asyncio.events", "asyncio.runners")
 
 Caller = asyncio.Task[Any] | threading.Thread
 
@@ -45,8 +45,8 @@ def current_caller() -> Caller:
 def is_called_by_worker() -> bool:
     """Whether the caller is in the handler's own task or thread."""
     frame = inspect.currentframe()
-    while frame is not None and (module := frame.f_globals.get("__name__", "")) not in _LOOPS:
-        if module.startswith(_CALLERS):
+    while frame is not None and (module := frame.f_globals.get("__name__", "")) not in LOOPS:
+        if module.startswith(CALLERS):
             return True
         frame = frame.f_back
     return False

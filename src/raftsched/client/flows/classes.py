@@ -3,7 +3,8 @@
 import sys
 import traceback
 from collections.abc import Iterable, Iterator
-from typing import Any
+from itertools import chain
+from typing import Any, TypeGuard, cast
 
 # The modules that journals store under another name. These names are stored data, and must never change.
 _STORED_MODULES = {
@@ -32,13 +33,26 @@ def loaded_class(name: str, base: type = object) -> type | None:
     A function that defines a class makes a new one in each call. The one in the callers' variables is then preferred,
     and otherwise the newest.
     """
-    for candidates in (_in_module(name), _in_callers(), _subclasses(base)):
-        for found in candidates:
-            # `isinstance` would evaluate lazy proxies.
-            if issubclass(type(found), type) and issubclass(found, base) and name_of(found) == name:
-                kind: type = found
-                return kind
-    return None
+    return next(loaded_classes(name, base), None)
+
+
+def loaded_classes(name: str, base: type) -> Iterator[type]:
+    """Yields all such classes, in the order of preference."""
+    return _named(name, base, chain(_in_module(name), _in_callers(), _subclasses(base)))
+
+
+def module_class(name: str, base: type) -> type | None:
+    """Returns such a class only if its module has it under that name."""
+    return next(_named(name, base, _in_module(name)), None)
+
+
+def is_class(value: object, base: type) -> TypeGuard[type]:
+    # `isinstance` would evaluate lazy proxies.
+    return issubclass(type(value), type) and issubclass(cast("type", value), base)
+
+
+def _named(name: str, base: type, candidates: Iterable[object]) -> Iterator[type]:
+    return (found for found in candidates if is_class(found, base) and name_of(found) == name)
 
 
 def _in_module(name: str) -> Iterable[Any]:

@@ -1,7 +1,7 @@
 """Stores a step's error as JSON, and rebuilds it so that the code which caught it catches it again (rule J3).
 
 The JSON lists the error, and then the errors that it refers to by index: its cause, the members of a group, and errors
-in attributes. No `__init__` runs during the rebuilding, because its parameters need not be the error's `args`.
+in attributes. No constructor of the application runs, because its parameters need not be the error's `args`.
 
 What could not be stored raises when it is read, so that no later run continues with a default in its place.
 """
@@ -12,13 +12,15 @@ import json
 import logging
 import re
 from collections.abc import Iterator, Mapping
-from types import MemberDescriptorType
+from itertools import islice
+from types import BuiltinFunctionType, MemberDescriptorType
 from typing import Any
 
 from raftsched.client.flows import pydantic_errors
 from raftsched.client.flows.classes import loaded_class, name_of
+from raftsched.client.flows.error_classes import ErrorClasses
 from raftsched.client.flows.values import Shape, Shapes
-from raftsched.client.messages.failure_reports import MAX_CLASSES, class_names, truncate
+from raftsched.client.messages.failure_reports import class_names, truncate
 from raftsched.client.messages.results import to_compact_json
 from raftsched.client.outcomes import StepFailed
 from raftsched.common import masking
@@ -28,20 +30,28 @@ logger = logging.getLogger(__name__)
 
 # See StepError in child.proto.
 _MAX_DETAILS_BYTES = 16 * 1024
-# The limits on the JSON of one argument or attribute. They are tried in turn until the details fit.
-_PART_LIMITS_BYTES = (4096, 512, 64)
-_MAX_ERRORS = 20
+_SMALLEST_PART_BYTES = 64
+# The limits on the JSON of one argument or attribute, and on the number of errors. They are tried in turn until the
+# details fit.
+_LIMITS = ((4096, 20), (512, 20), (_SMALLEST_PART_BYTES, 20), (_SMALLEST_PART_BYTES, 1))
+# With the last of these limits, an error keeps this many arguments, and as many attributes.
+_FEW_PARTS = 10
 # The details of a step that the handler has cancelled, as `asyncio.timeout` does.
 INTERRUPTED = b'{"interrupted":true}'
 _SECRET_HEADER = re.compile("cookie|auth|token|secret|key|session", re.IGNORECASE)
 
 
 def stored_error(
-    error: BaseException, pause_ms: int | None = None, *, is_last_try: bool = False, is_spared: bool = False
+    error: BaseException,
+    pause_ms: int | None = None,
+    *,
+    is_last_try: bool = False,
+    is_spared: bool = False,
+    context: object = None,
 ) -> StepError:
     """`pause_ms` is the time until the step's next try. `is_last_try` says that its policy allows no more (J14).
 
-    `is_spared` says that the failure has used up no try.
+    `is_spared` says that the failure has used up no try. `context` is that of the handler that gets the error.
     """
     if isinstance(error, asyncio.CancelledError):
         return StepError(message="the handler has cancelled the step", error_class="TimeoutError", details=INTERRUPTED)
@@ -51,8 +61,9 @@ def stored_error(
         verdict["spared"] = True
     if verdict:
         stored.details = to_compact_json(verdict).encode()
-    for limit_bytes in _PART_LIMITS_BYTES:
-        records = (writer := _Writer(limit_bytes)).records(error)
+    classes = ErrorClasses(context)
+    for limit_bytes, max_errors in _LIMITS:
+        records = (writer := _Writer(classes, limit_bytes, max_errors)).records(error)
         details = to_compact_json({"partial": writer.is_partial, "python": records, **verdict}).encode(errors="replace")
         if len(details) <= _MAX_DETAILS_BYTES:
             stored.details = details
@@ -60,12 +71,12 @@ def stored_error(
     return stored
 
 
-def rebuilt_error(stored: StepError) -> BaseException:
+def rebuilt_error(stored: StepError, context: object = None) -> BaseException:
     """Returns a plain StepFailed for an error of another SDK."""
     if stored.details == INTERRUPTED:
         return TimeoutError()
     with _Optional("its class"):
-        return _Reader(json.loads(stored.details)["python"]).error(0)
+        return _Reader(ErrorClasses(context), json.loads(stored.details)["python"]).error(0)
     return StepFailed(stored.message, stored.error_class)
 
 
@@ -93,14 +104,15 @@ def _has_flag(stored: StepError, name: str) -> bool:
 
 
 class _Writer(Shapes):
-    def __init__(self, limit_bytes: int) -> None:
+    def __init__(self, classes: ErrorClasses, limit_bytes: int, max_errors: int) -> None:
         super().__init__("an error")
         self.is_partial = False
-        self._limit_bytes = limit_bytes
+        self._error_classes = classes
+        self._limit_bytes, self._max_errors = limit_bytes, max_errors
         self._errors: list[BaseException] = []
 
     def records(self, error: BaseException) -> list[dict[str, Any]]:
-        self._errors.append(error)
+        self._add(error)
         # The list grows while it is read.
         return [self._record(one) for one in self._errors]
 
@@ -112,30 +124,38 @@ class _Writer(Shapes):
             plain, shape = super().split(value)
             return _masked(plain), shape
         if not any(one is value for one in self._errors):
-            if len(self._errors) >= _MAX_ERRORS:
+            if len(self._errors) >= self._max_errors:
                 raise ValueError("too many errors")
-            self._errors.append(value)
+            self._add(value)
         return [one is value for one in self._errors].index(True), ["error", None]
 
+    def _add(self, error: BaseException) -> None:
+        """Whatever the limit, a group keeps a member of each class, so that every `except*` matches as before."""
+        for one in _representatives(error, set()):
+            if not any(one is known for known in self._errors):
+                self._errors.append(one)
+
     def _record(self, error: BaseException) -> dict[str, Any]:
-        classes = [name_of(kind) for kind in type(error).__mro__ if issubclass(kind, BaseException)]
         members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
-        given = dict(_attributes(error))
+        args, given = error.args, dict(_attributes(error))
+        if self._max_errors == 1:
+            self.is_partial = True
+            args, given = args[:_FEW_PARTS], dict(islice(given.items(), _FEW_PARTS))
         attributes = {name: part for name, value in given.items() if (part := self._part(value))}
         if "response" in vars(error) and "response" not in attributes:
             with _Optional("its response"):
                 attributes["response"] = self._response(vars(error)["response"])
         record = {
-            "classes": classes[:MAX_CLASSES],
+            **self._error_classes.described(type(error)),
             "text": truncate(_text(error), self._limit_bytes),
             "members": list(filter(None, map(self._part, members))),
-            "args": [self._part(one) or (truncate(_text(one), self._limit_bytes), None) for one in error.args],
+            "args": [self._part(one) or (truncate(_text(one), self._limit_bytes), None) for one in args],
             "attributes": attributes,
         }
         if lost := [name for name in given if name not in attributes and not _is_built_in(error, name)]:
             record["lost"] = lost
         # With the smallest limit, the rest of the error is kept without these.
-        if pydantic_errors.is_its_class(type(error)) and self._limit_bytes > _PART_LIMITS_BYTES[-1]:
+        if pydantic_errors.is_its_class(type(error)) and self._limit_bytes > _SMALLEST_PART_BYTES:
             with _Optional("its errors"):
                 record["pydantic"] = pydantic_errors.split(error, self._part)
         return record
@@ -160,8 +180,9 @@ class _Writer(Shapes):
 
 
 class _Reader(Shapes):
-    def __init__(self, records: list[dict[str, Any]]) -> None:
+    def __init__(self, classes: ErrorClasses, records: list[dict[str, Any]]) -> None:
         super().__init__("an error")
+        self._error_classes = classes
         self._records = records
         self._errors: dict[int, BaseException] = {}
 
@@ -182,14 +203,19 @@ class _Reader(Shapes):
     def error(self, index: int) -> BaseException:
         if index not in self._errors:
             record = self._records[index]
-            kinds = (loaded_class(name, BaseException) for name in record["classes"])
-            if (own := next(kinds)) is not None:
+            first, *others = kinds = self._error_classes.found(record)
+            if not others and name_of(first) == record["classes"][0]:
                 with _Optional("its exact class"):
-                    if _is_faithful(self._build(own, index), record):
+                    if _is_faithful(self._build(first, index), record):
                         return self._errors[index]
-            for base in filter(None, (own, *kinds)):
+            with _Optional("a stand-in"):
+                return self._build(_stand_in(kinds, record), index)
+            # A class may refuse subclasses.
+            with _Optional("its text"):
+                return self._build(first, index)
+            for base in first.__mro__[1:-1]:
                 with _Optional(f"the base {base.__name__}"):
-                    return self._build(_stand_in(base, record), index)
+                    return self._build(_stand_in([base], record), index)
         return self._errors[index]
 
     def _build(self, kind: Any, index: int) -> BaseException:
@@ -197,11 +223,14 @@ class _Reader(Shapes):
         error: BaseException
         if issubclass(kind, BaseExceptionGroup):
             members = [self.join(*part) for part in record["members"]]
-            error = BaseExceptionGroup.__new__(kind, record["attributes"]["message"][0], members)
+            message = record["attributes"].get("message", [record["text"]])[0]
+            error = BaseExceptionGroup.__new__(kind, message, members)
         elif pydantic_errors.is_its_class(kind):
             error = pydantic_errors.join(kind, record.get("pydantic"), self.join)
         else:
-            error = kind.__new__(kind)
+            # A `__new__` that is written in Python may need arguments.
+            constructors = (vars(base).get("__new__") for base in kind.__mro__)
+            error = next(new for new in constructors if isinstance(new, BuiltinFunctionType))(kind)
         self._errors[index] = error
         # `object.__setattr__` also works for a frozen dataclass.
         with _Optional("its args"):
@@ -229,15 +258,29 @@ def _unreadable(name: str) -> property:
     return property(read)
 
 
-def _stand_in(base: type, record: dict[str, Any]) -> type:
-    """Returns a subclass of `base` and StepFailed, with the name and the text of the recorded error."""
+def _stand_in(bases: list[type], record: dict[str, Any]) -> type:
+    """Returns a subclass of `bases` and StepFailed, with the name and the text of the recorded error."""
     module, _, name = record["classes"][0].partition(":")
     names = {"__module__": __name__, "error_class": f"{module}.{name}", "__str__": lambda _self: record["text"]}
     # From Python 3.14 on, a built-in error inherits its `__init__`, so that of StepFailed would come first.
-    names["__init__"] = inspect.getattr_static(base, "__init__")
-    lost = [*record.get("lost", ()), *(pydantic_errors.READERS if pydantic_errors.is_its_class(base) else ())]
+    names["__init__"] = inspect.getattr_static(bases[0], "__init__")
+    lost = [
+        *record.get("lost", ()),
+        *(pydantic_errors.READERS if any(map(pydantic_errors.is_its_class, bases)) else ()),
+    ]
     names |= {attribute: _unreadable(attribute) for attribute in lost}
-    return type(name.rpartition(".")[2], (StepFailed,) if issubclass(StepFailed, base) else (base, StepFailed), names)
+    bases = [base for base in bases if base not in StepFailed.__mro__]
+    return type(name.rpartition(".")[2], (*bases, StepFailed), names)
+
+
+def _representatives(error: BaseException, seen: set[int]) -> list[BaseException]:
+    """Returns the error and its nested members, without those of a class whose id is in `seen`, which it extends."""
+    if isinstance(error, BaseExceptionGroup):
+        members = [one for member in error.exceptions for one in _representatives(member, seen)]
+        return [error, *members] if members else []
+    is_new = id(type(error)) not in seen
+    seen.add(id(type(error)))
+    return [error] if is_new else []
 
 
 def _is_built_in(error: BaseException, name: str) -> bool:

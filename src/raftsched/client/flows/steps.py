@@ -260,7 +260,7 @@ class _Step:
                     raise self._cancellation
                 for _ in range(_CANCEL_ITERATIONS):
                     await asyncio.sleep(0)
-            raise rebuilt_error(entry.error)
+            raise rebuilt_error(entry.error, self._steps.context())
         except BaseException as error:
             is_last = was_last_try(entry.error)
             self._count_failure(error, is_concurrent=entry.concurrent, is_remembered=True, is_last_try=is_last)
@@ -372,7 +372,7 @@ class _Step:
         if isinstance(last := self._cancellation or self._last_error, BaseException):
             return last
         assert last is not None
-        return rebuilt_error(last)
+        return rebuilt_error(last, self._steps.context())
 
     async def _snooze(self, report: Report) -> timedelta:
         """Ends the run with the function's snooze, or returns its length if the step must wait for it in place."""
@@ -404,7 +404,7 @@ class _Step:
         logger.warning(text, self._identity, used, policy.max_attempts, pause_ms / 1000, report.error)
         if self._may_suspend and not self._run.is_closed:
             self._run.operations.begin_pause_if_alone(operation)
-        self._last_error, stored = error, stored_error(error, pause_ms, is_spared=is_spared)
+        self._last_error, stored = error, stored_error(error, pause_ms, is_spared=is_spared, context=steps.context())
         if self._records_tries:
             await self._ask(self._completion(b"", error=stored, is_retried=steps.block.batch.has_detailed_journals))
         if sleeps.is_clock_simulated() and self._own_policy is None and steps.retried_error is None:
@@ -522,7 +522,7 @@ class _Step:
             return
         if not self._is_over:
             self._operation.has_failed = True
-            stored = stored_error(error, is_last_try=is_last_try)
+            stored = stored_error(error, is_last_try=is_last_try, context=self._steps.context())
             await self._ask(self._last_completion(b"", error=stored))
             is_concurrent = self._operation.is_concurrent
             try:

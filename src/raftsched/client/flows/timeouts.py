@@ -7,12 +7,12 @@ that await it (awaiters.py). One around `asyncio.wait` or `as_completed` is not.
 
 import asyncio
 import gc
-from collections.abc import Iterable, Iterator
-from types import BuiltinMethodType, CoroutineType, MethodType
+from collections.abc import Iterable
+from types import BuiltinMethodType, MethodType
 from typing import Any
 
 from raftsched.client.attempt.dedup import BlockingCalls, Calls
-from raftsched.client.flows.awaiters import chain_of
+from raftsched.client.flows.awaiters import chain_of, coroutines_of
 from raftsched.client.flows.journal import Identity
 from raftsched.client.flows.run import Run
 from raftsched.client.outcomes import PermanentError
@@ -47,7 +47,7 @@ async def is_any_in_timeout(calls: Calls, tasks: Iterable[asyncio.Task[Any] | No
 
 def _has_timeout(task: asyncio.Future[Any] | None) -> bool:
     for awaiter in chain_of(task):
-        for coroutine in reversed([*_coroutines(awaiter)]):
+        for coroutine in reversed([*coroutines_of(awaiter)]):
             frame = coroutine.cr_frame
             if frame is not None and frame.f_globals.get("__name__", "").startswith(_CALLERS):
                 return False
@@ -62,14 +62,6 @@ def _has_timeout(task: asyncio.Future[Any] | None) -> bool:
 def _is_ticking(one: object) -> bool:
     """A variable may still refer to a timeout whose block has ended. Only the `repr` shows that."""
     return isinstance(one, asyncio.Timeout) and one.when() is not None and "[active]" in repr(one)
-
-
-def _coroutines(task: asyncio.Future[Any]) -> Iterator["CoroutineType[Any, Any, Any]"]:
-    """Yields the task's stack, from the outside in. A worker wraps its own coroutine in a `Sliced`."""
-    coroutine: Any = task.get_coro() if isinstance(task, asyncio.Task) else None
-    while hasattr(coroutine, "cr_await"):
-        yield coroutine
-        coroutine = coroutine.cr_await
 
 
 def _referents(owner: object) -> list[object]:

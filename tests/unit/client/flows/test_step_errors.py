@@ -89,6 +89,43 @@ def test_a_missing_class_is_not_imported_but_replaced_by_its_base() -> None:
     assert "this" not in sys.modules
 
 
+def test_a_missing_class_is_replaced_by_all_its_bases() -> None:
+    stored = stored_error(type("Both", (ValueError, KeyError), {})())
+    stored.details = stored.details.replace(b":Both", b":Unloaded")
+    assert type(rebuilt_error(stored)).__bases__ == (ValueError, KeyError, StepFailed)
+
+
+class Final(Exception):
+    def __new__(cls, code: int) -> "Final":  # noqa: ARG004
+        return super().__new__(cls)
+
+    def __init_subclass__(cls) -> None:
+        raise TypeError("has no subclasses")
+
+    def __str__(self) -> str:
+        return f"code {id(self)}"
+
+
+def test_an_error_keeps_a_class_that_refuses_subclasses_and_needs_arguments() -> None:
+    error = Final(3)
+    assert type(copy_of(error)) is Final
+
+
+def test_an_error_with_too_many_arguments_keeps_its_class() -> None:
+    assert isinstance(copy_of(KeyError(*range(10_000))), KeyError)
+
+
+@pytest.mark.parametrize("text", ["", "x" * 5_000], ids=["small", "large"])
+def test_a_large_group_keeps_a_member_of_each_class(text: str) -> None:
+    many = [subprocess.CalledProcessError(number, text) for number in range(50)]
+    groups = [ExceptionGroup(text, [KeyError(number)]) for number in range(30)]
+    copy = copy_of(ExceptionGroup(text, [*groups, *many, ExceptionGroup(text, [*many, OSError()])]))
+    for kind in (KeyError, subprocess.CalledProcessError, OSError):
+        caught, copy = copy.split(kind)
+        assert caught is not None
+    assert copy is None
+
+
 @pytest.mark.parametrize("amount", [threading.Lock(), "é" * 100_000], ids=["no JSON", "large"])
 def test_an_error_without_an_attribute_keeps_its_class_and_text(amount: object) -> None:
     stored = stored_error(Declined(amount=amount))
