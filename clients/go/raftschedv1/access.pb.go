@@ -215,7 +215,7 @@ type Grant struct {
 	Name string    `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Kind GrantKind `protobuf:"varint,2,opt,name=kind,proto3,enum=raftsched.v1.GrantKind" json:"kind,omitempty"`
 	Role Role      `protobuf:"varint,3,opt,name=role,proto3,enum=raftsched.v1.Role" json:"role,omitempty"`
-	// The namespace to which the role is restricted; all namespaces when empty.
+	// The namespace to which the role is restricted; all namespaces when empty. A request may also say "*" for all.
 	Namespace string `protobuf:"bytes,4,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The queues that the grantee may serve as a worker, or run jobs on; "*" means all queues. When empty, a viewer, an
 	// operator and an admin of all namespaces get "*", and other grantees get "default".
@@ -365,12 +365,17 @@ type CreateGrantRequest struct {
 	RequestId *string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
 	// If the name is taken, the new grant takes the old one's place in one step, and the old token is revoked. To replace
 	// the caller's own token, set token_sha256 or overlap too: otherwise a lost response loses the only valid token.
+	//
+	// The new grant keeps the namespace, queues, lifetime, note and limits that the request leaves unset. A new token's
+	// lifetime counts from now. To lift a restriction, give "*" as the namespace or queue, or set never_expires.
 	Replace bool `protobuf:"varint,5,opt,name=replace,proto3" json:"replace,omitempty"`
 	// With replace: the name's earlier tokens stay valid for at most this long, each with the role that it had. From 1
 	// second to 366 days.
 	Overlap *durationpb.Duration `protobuf:"bytes,6,opt,name=overlap,proto3" json:"overlap,omitempty"`
 	// Accepts a token_sha256 although that token has been revoked or replaced.
-	Reinstate     *bool `protobuf:"varint,7,opt,name=reinstate,proto3,oneof" json:"reinstate,omitempty"`
+	Reinstate *bool `protobuf:"varint,7,opt,name=reinstate,proto3,oneof" json:"reinstate,omitempty"`
+	// With replace: the new grant does not keep the old one's lifetime.
+	NeverExpires  bool `protobuf:"varint,8,opt,name=never_expires,json=neverExpires,proto3" json:"never_expires,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -450,6 +455,13 @@ func (x *CreateGrantRequest) GetOverlap() *durationpb.Duration {
 func (x *CreateGrantRequest) GetReinstate() bool {
 	if x != nil && x.Reinstate != nil {
 		return *x.Reinstate
+	}
+	return false
+}
+
+func (x *CreateGrantRequest) GetNeverExpires() bool {
+	if x != nil {
+		return x.NeverExpires
 	}
 	return false
 }
@@ -1179,7 +1191,7 @@ const file_raftsched_v1_access_proto_rawDesc = "" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"createTime\x12\x18\n" +
 	"\aexpired\x18\v \x01(\bR\aexpired\x12D\n" +
-	"\x10overlap_end_time\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x0eoverlapEndTime\"\xcf\x02\n" +
+	"\x10overlap_end_time\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x0eoverlapEndTime\"\xf4\x02\n" +
 	"\x12CreateGrantRequest\x12)\n" +
 	"\x05grant\x18\x01 \x01(\v2\x13.raftsched.v1.GrantR\x05grant\x128\n" +
 	"\n" +
@@ -1189,7 +1201,8 @@ const file_raftsched_v1_access_proto_rawDesc = "" +
 	"request_id\x18\x04 \x01(\tH\x00R\trequestId\x88\x01\x01\x12\x18\n" +
 	"\areplace\x18\x05 \x01(\bR\areplace\x123\n" +
 	"\aoverlap\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\aoverlap\x12!\n" +
-	"\treinstate\x18\a \x01(\bH\x01R\treinstate\x88\x01\x01B\r\n" +
+	"\treinstate\x18\a \x01(\bH\x01R\treinstate\x88\x01\x01\x12#\n" +
+	"\rnever_expires\x18\b \x01(\bR\fneverExpiresB\r\n" +
 	"\v_request_idB\f\n" +
 	"\n" +
 	"_reinstate\"l\n" +

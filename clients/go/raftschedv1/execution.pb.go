@@ -990,7 +990,9 @@ type ExecutionFilter struct {
 	Key             string            `protobuf:"bytes,25,opt,name=key,proto3" json:"key,omitempty"`
 	Arguments       map[string]string `protobuf:"bytes,26,rep,name=arguments,proto3" json:"arguments,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Matches the executions that have failed, and wait for their retry. Use it instead of `states`.
-	Retrying      bool `protobuf:"varint,27,opt,name=retrying,proto3" json:"retrying,omitempty"`
+	Retrying bool `protobuf:"varint,27,opt,name=retrying,proto3" json:"retrying,omitempty"`
+	// See JobFilter.command_queues.
+	CommandQueues *QueueNames `protobuf:"bytes,28,opt,name=command_queues,json=commandQueues,proto3" json:"command_queues,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1170,6 +1172,13 @@ func (x *ExecutionFilter) GetRetrying() bool {
 		return x.Retrying
 	}
 	return false
+}
+
+func (x *ExecutionFilter) GetCommandQueues() *QueueNames {
+	if x != nil {
+		return x.CommandQueues
+	}
+	return nil
 }
 
 type Attempt struct {
@@ -4102,7 +4111,7 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x18\n" +
 	"\aattempt\x18\x04 \x01(\rR\aattempt\x12;\n" +
 	"\vreport_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"reportTime\"\x99\a\n" +
+	"reportTime\"\xda\a\n" +
 	"\x0fExecutionFilter\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x124\n" +
 	"\x06states\x18\x02 \x03(\x0e2\x1c.raftsched.v1.ExecutionStateR\x06states\x12\x18\n" +
@@ -4128,7 +4137,8 @@ const file_raftsched_v1_execution_proto_rawDesc = "" +
 	"\x10payload_contains\x18\x18 \x01(\tR\x0fpayloadContains\x12\x10\n" +
 	"\x03key\x18\x19 \x01(\tR\x03key\x12J\n" +
 	"\targuments\x18\x1a \x03(\v2,.raftsched.v1.ExecutionFilter.ArgumentsEntryR\targuments\x12\x1a\n" +
-	"\bretrying\x18\x1b \x01(\bR\bretrying\x1a9\n" +
+	"\bretrying\x18\x1b \x01(\bR\bretrying\x12?\n" +
+	"\x0ecommand_queues\x18\x1c \x01(\v2\x18.raftsched.v1.QueueNamesR\rcommandQueues\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a<\n" +
@@ -4507,10 +4517,11 @@ var file_raftsched_v1_execution_proto_goTypes = []any{
 	(*timestamppb.Timestamp)(nil),          // 49: google.protobuf.Timestamp
 	(*Parent)(nil),                         // 50: raftsched.v1.Parent
 	(*ChildCounts)(nil),                    // 51: raftsched.v1.ChildCounts
-	(*ReadOptions)(nil),                    // 52: raftsched.v1.ReadOptions
-	(*SearchProgress)(nil),                 // 53: raftsched.v1.SearchProgress
-	(*JobName)(nil),                        // 54: raftsched.v1.JobName
-	(*durationpb.Duration)(nil),            // 55: google.protobuf.Duration
+	(*QueueNames)(nil),                     // 52: raftsched.v1.QueueNames
+	(*ReadOptions)(nil),                    // 53: raftsched.v1.ReadOptions
+	(*SearchProgress)(nil),                 // 54: raftsched.v1.SearchProgress
+	(*JobName)(nil),                        // 55: raftsched.v1.JobName
+	(*durationpb.Duration)(nil),            // 56: google.protobuf.Duration
 }
 var file_raftsched_v1_execution_proto_depIdxs = []int32{
 	49, // 0: raftsched.v1.Execution.scheduled_for:type_name -> google.protobuf.Timestamp
@@ -4534,93 +4545,94 @@ var file_raftsched_v1_execution_proto_depIdxs = []int32{
 	49, // 18: raftsched.v1.ExecutionFilter.since:type_name -> google.protobuf.Timestamp
 	49, // 19: raftsched.v1.ExecutionFilter.until:type_name -> google.protobuf.Timestamp
 	48, // 20: raftsched.v1.ExecutionFilter.arguments:type_name -> raftsched.v1.ExecutionFilter.ArgumentsEntry
-	49, // 21: raftsched.v1.Attempt.lease_time:type_name -> google.protobuf.Timestamp
-	49, // 22: raftsched.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
-	49, // 23: raftsched.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
-	2,  // 24: raftsched.v1.Attempt.outcome:type_name -> raftsched.v1.AttemptOutcome
-	52, // 25: raftsched.v1.GetExecutionRequest.read:type_name -> raftsched.v1.ReadOptions
-	5,  // 26: raftsched.v1.GetExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	52, // 27: raftsched.v1.ListExecutionsRequest.read:type_name -> raftsched.v1.ReadOptions
-	9,  // 28: raftsched.v1.ListExecutionsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
-	5,  // 29: raftsched.v1.ListExecutionsResponse.executions:type_name -> raftsched.v1.Execution
-	53, // 30: raftsched.v1.ListExecutionsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	49, // 31: raftsched.v1.SkippedOccurrence.scheduled_for:type_name -> google.protobuf.Timestamp
-	3,  // 32: raftsched.v1.SkippedOccurrence.reason:type_name -> raftsched.v1.SkipReason
-	49, // 33: raftsched.v1.SkippedOccurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
-	52, // 34: raftsched.v1.ListSkippedOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
-	54, // 35: raftsched.v1.ListSkippedOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
-	15, // 36: raftsched.v1.ListSkippedOccurrencesResponse.occurrences:type_name -> raftsched.v1.SkippedOccurrence
-	5,  // 37: raftsched.v1.DeadLetter.execution:type_name -> raftsched.v1.Execution
-	49, // 38: raftsched.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
-	52, // 39: raftsched.v1.ListDeadLettersRequest.read:type_name -> raftsched.v1.ReadOptions
-	9,  // 40: raftsched.v1.ListDeadLettersRequest.filter:type_name -> raftsched.v1.ExecutionFilter
-	18, // 41: raftsched.v1.ListDeadLettersResponse.dead_letters:type_name -> raftsched.v1.DeadLetter
-	53, // 42: raftsched.v1.ListDeadLettersResponse.progress:type_name -> raftsched.v1.SearchProgress
-	49, // 43: raftsched.v1.FailureGroup.first_time:type_name -> google.protobuf.Timestamp
-	49, // 44: raftsched.v1.FailureGroup.last_time:type_name -> google.protobuf.Timestamp
-	5,  // 45: raftsched.v1.FailureGroup.example:type_name -> raftsched.v1.Execution
-	24, // 46: raftsched.v1.FailureGroup.steps:type_name -> raftsched.v1.FailedStep
-	22, // 47: raftsched.v1.FailureGroup.workers:type_name -> raftsched.v1.FailedWorker
-	49, // 48: raftsched.v1.FailedStep.scheduled_for:type_name -> google.protobuf.Timestamp
-	9,  // 49: raftsched.v1.ListFailureGroupsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
-	52, // 50: raftsched.v1.ListFailureGroupsRequest.read:type_name -> raftsched.v1.ReadOptions
-	21, // 51: raftsched.v1.ListFailureGroupsResponse.groups:type_name -> raftsched.v1.FailureGroup
-	53, // 52: raftsched.v1.ListFailureGroupsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	23, // 53: raftsched.v1.ListFailureGroupsResponse.totals:type_name -> raftsched.v1.FailureTotals
-	49, // 54: raftsched.v1.ListOccurrencesRequest.start:type_name -> google.protobuf.Timestamp
-	49, // 55: raftsched.v1.ListOccurrencesRequest.end:type_name -> google.protobuf.Timestamp
-	52, // 56: raftsched.v1.ListOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
-	54, // 57: raftsched.v1.ListOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
-	49, // 58: raftsched.v1.Occurrence.scheduled_for:type_name -> google.protobuf.Timestamp
-	49, // 59: raftsched.v1.Occurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
-	5,  // 60: raftsched.v1.Occurrence.execution:type_name -> raftsched.v1.Execution
-	3,  // 61: raftsched.v1.Occurrence.skipped:type_name -> raftsched.v1.SkipReason
-	32, // 62: raftsched.v1.ListOccurrencesResponse.occurrences:type_name -> raftsched.v1.Occurrence
-	53, // 63: raftsched.v1.ListOccurrencesResponse.progress:type_name -> raftsched.v1.SearchProgress
-	5,  // 64: raftsched.v1.CancelExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	5,  // 65: raftsched.v1.RetryExecutionResponse.execution:type_name -> raftsched.v1.Execution
-	54, // 66: raftsched.v1.RetryJobRequest.job_name:type_name -> raftsched.v1.JobName
-	52, // 67: raftsched.v1.GetResultRequest.read:type_name -> raftsched.v1.ReadOptions
-	4,  // 68: raftsched.v1.GetResultResponse.encoding:type_name -> raftsched.v1.ResultEncoding
-	55, // 69: raftsched.v1.GetOutputRequest.wait:type_name -> google.protobuf.Duration
-	52, // 70: raftsched.v1.GetOutputRequest.read:type_name -> raftsched.v1.ReadOptions
-	55, // 71: raftsched.v1.WaitForResultsRequest.timeout:type_name -> google.protobuf.Duration
-	54, // 72: raftsched.v1.WaitForResultsRequest.job_names:type_name -> raftsched.v1.JobName
-	46, // 73: raftsched.v1.WaitForResultsResponse.outcomes:type_name -> raftsched.v1.AwaitedResult
-	4,  // 74: raftsched.v1.AwaitedResult.encoding:type_name -> raftsched.v1.ResultEncoding
-	11, // 75: raftsched.v1.ExecutionService.GetExecution:input_type -> raftsched.v1.GetExecutionRequest
-	13, // 76: raftsched.v1.ExecutionService.ListExecutions:input_type -> raftsched.v1.ListExecutionsRequest
-	16, // 77: raftsched.v1.ExecutionService.ListSkippedOccurrences:input_type -> raftsched.v1.ListSkippedOccurrencesRequest
-	31, // 78: raftsched.v1.ExecutionService.ListOccurrences:input_type -> raftsched.v1.ListOccurrencesRequest
-	34, // 79: raftsched.v1.ExecutionService.CancelExecution:input_type -> raftsched.v1.CancelExecutionRequest
-	36, // 80: raftsched.v1.ExecutionService.RetryExecution:input_type -> raftsched.v1.RetryExecutionRequest
-	38, // 81: raftsched.v1.ExecutionService.RetryJob:input_type -> raftsched.v1.RetryJobRequest
-	40, // 82: raftsched.v1.ExecutionService.GetResult:input_type -> raftsched.v1.GetResultRequest
-	42, // 83: raftsched.v1.ExecutionService.GetOutput:input_type -> raftsched.v1.GetOutputRequest
-	44, // 84: raftsched.v1.ExecutionService.WaitForResults:input_type -> raftsched.v1.WaitForResultsRequest
-	19, // 85: raftsched.v1.ExecutionService.ListDeadLetters:input_type -> raftsched.v1.ListDeadLettersRequest
-	25, // 86: raftsched.v1.ExecutionService.ListFailureGroups:input_type -> raftsched.v1.ListFailureGroupsRequest
-	27, // 87: raftsched.v1.ExecutionService.ReplayDeadLetters:input_type -> raftsched.v1.ReplayDeadLettersRequest
-	29, // 88: raftsched.v1.ExecutionService.DiscardDeadLetters:input_type -> raftsched.v1.DiscardDeadLettersRequest
-	12, // 89: raftsched.v1.ExecutionService.GetExecution:output_type -> raftsched.v1.GetExecutionResponse
-	14, // 90: raftsched.v1.ExecutionService.ListExecutions:output_type -> raftsched.v1.ListExecutionsResponse
-	17, // 91: raftsched.v1.ExecutionService.ListSkippedOccurrences:output_type -> raftsched.v1.ListSkippedOccurrencesResponse
-	33, // 92: raftsched.v1.ExecutionService.ListOccurrences:output_type -> raftsched.v1.ListOccurrencesResponse
-	35, // 93: raftsched.v1.ExecutionService.CancelExecution:output_type -> raftsched.v1.CancelExecutionResponse
-	37, // 94: raftsched.v1.ExecutionService.RetryExecution:output_type -> raftsched.v1.RetryExecutionResponse
-	39, // 95: raftsched.v1.ExecutionService.RetryJob:output_type -> raftsched.v1.RetryJobResponse
-	41, // 96: raftsched.v1.ExecutionService.GetResult:output_type -> raftsched.v1.GetResultResponse
-	43, // 97: raftsched.v1.ExecutionService.GetOutput:output_type -> raftsched.v1.GetOutputResponse
-	45, // 98: raftsched.v1.ExecutionService.WaitForResults:output_type -> raftsched.v1.WaitForResultsResponse
-	20, // 99: raftsched.v1.ExecutionService.ListDeadLetters:output_type -> raftsched.v1.ListDeadLettersResponse
-	26, // 100: raftsched.v1.ExecutionService.ListFailureGroups:output_type -> raftsched.v1.ListFailureGroupsResponse
-	28, // 101: raftsched.v1.ExecutionService.ReplayDeadLetters:output_type -> raftsched.v1.ReplayDeadLettersResponse
-	30, // 102: raftsched.v1.ExecutionService.DiscardDeadLetters:output_type -> raftsched.v1.DiscardDeadLettersResponse
-	89, // [89:103] is the sub-list for method output_type
-	75, // [75:89] is the sub-list for method input_type
-	75, // [75:75] is the sub-list for extension type_name
-	75, // [75:75] is the sub-list for extension extendee
-	0,  // [0:75] is the sub-list for field type_name
+	52, // 21: raftsched.v1.ExecutionFilter.command_queues:type_name -> raftsched.v1.QueueNames
+	49, // 22: raftsched.v1.Attempt.lease_time:type_name -> google.protobuf.Timestamp
+	49, // 23: raftsched.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
+	49, // 24: raftsched.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
+	2,  // 25: raftsched.v1.Attempt.outcome:type_name -> raftsched.v1.AttemptOutcome
+	53, // 26: raftsched.v1.GetExecutionRequest.read:type_name -> raftsched.v1.ReadOptions
+	5,  // 27: raftsched.v1.GetExecutionResponse.execution:type_name -> raftsched.v1.Execution
+	53, // 28: raftsched.v1.ListExecutionsRequest.read:type_name -> raftsched.v1.ReadOptions
+	9,  // 29: raftsched.v1.ListExecutionsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
+	5,  // 30: raftsched.v1.ListExecutionsResponse.executions:type_name -> raftsched.v1.Execution
+	54, // 31: raftsched.v1.ListExecutionsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	49, // 32: raftsched.v1.SkippedOccurrence.scheduled_for:type_name -> google.protobuf.Timestamp
+	3,  // 33: raftsched.v1.SkippedOccurrence.reason:type_name -> raftsched.v1.SkipReason
+	49, // 34: raftsched.v1.SkippedOccurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
+	53, // 35: raftsched.v1.ListSkippedOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
+	55, // 36: raftsched.v1.ListSkippedOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
+	15, // 37: raftsched.v1.ListSkippedOccurrencesResponse.occurrences:type_name -> raftsched.v1.SkippedOccurrence
+	5,  // 38: raftsched.v1.DeadLetter.execution:type_name -> raftsched.v1.Execution
+	49, // 39: raftsched.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
+	53, // 40: raftsched.v1.ListDeadLettersRequest.read:type_name -> raftsched.v1.ReadOptions
+	9,  // 41: raftsched.v1.ListDeadLettersRequest.filter:type_name -> raftsched.v1.ExecutionFilter
+	18, // 42: raftsched.v1.ListDeadLettersResponse.dead_letters:type_name -> raftsched.v1.DeadLetter
+	54, // 43: raftsched.v1.ListDeadLettersResponse.progress:type_name -> raftsched.v1.SearchProgress
+	49, // 44: raftsched.v1.FailureGroup.first_time:type_name -> google.protobuf.Timestamp
+	49, // 45: raftsched.v1.FailureGroup.last_time:type_name -> google.protobuf.Timestamp
+	5,  // 46: raftsched.v1.FailureGroup.example:type_name -> raftsched.v1.Execution
+	24, // 47: raftsched.v1.FailureGroup.steps:type_name -> raftsched.v1.FailedStep
+	22, // 48: raftsched.v1.FailureGroup.workers:type_name -> raftsched.v1.FailedWorker
+	49, // 49: raftsched.v1.FailedStep.scheduled_for:type_name -> google.protobuf.Timestamp
+	9,  // 50: raftsched.v1.ListFailureGroupsRequest.filter:type_name -> raftsched.v1.ExecutionFilter
+	53, // 51: raftsched.v1.ListFailureGroupsRequest.read:type_name -> raftsched.v1.ReadOptions
+	21, // 52: raftsched.v1.ListFailureGroupsResponse.groups:type_name -> raftsched.v1.FailureGroup
+	54, // 53: raftsched.v1.ListFailureGroupsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	23, // 54: raftsched.v1.ListFailureGroupsResponse.totals:type_name -> raftsched.v1.FailureTotals
+	49, // 55: raftsched.v1.ListOccurrencesRequest.start:type_name -> google.protobuf.Timestamp
+	49, // 56: raftsched.v1.ListOccurrencesRequest.end:type_name -> google.protobuf.Timestamp
+	53, // 57: raftsched.v1.ListOccurrencesRequest.read:type_name -> raftsched.v1.ReadOptions
+	55, // 58: raftsched.v1.ListOccurrencesRequest.job_name:type_name -> raftsched.v1.JobName
+	49, // 59: raftsched.v1.Occurrence.scheduled_for:type_name -> google.protobuf.Timestamp
+	49, // 60: raftsched.v1.Occurrence.last_scheduled_for:type_name -> google.protobuf.Timestamp
+	5,  // 61: raftsched.v1.Occurrence.execution:type_name -> raftsched.v1.Execution
+	3,  // 62: raftsched.v1.Occurrence.skipped:type_name -> raftsched.v1.SkipReason
+	32, // 63: raftsched.v1.ListOccurrencesResponse.occurrences:type_name -> raftsched.v1.Occurrence
+	54, // 64: raftsched.v1.ListOccurrencesResponse.progress:type_name -> raftsched.v1.SearchProgress
+	5,  // 65: raftsched.v1.CancelExecutionResponse.execution:type_name -> raftsched.v1.Execution
+	5,  // 66: raftsched.v1.RetryExecutionResponse.execution:type_name -> raftsched.v1.Execution
+	55, // 67: raftsched.v1.RetryJobRequest.job_name:type_name -> raftsched.v1.JobName
+	53, // 68: raftsched.v1.GetResultRequest.read:type_name -> raftsched.v1.ReadOptions
+	4,  // 69: raftsched.v1.GetResultResponse.encoding:type_name -> raftsched.v1.ResultEncoding
+	56, // 70: raftsched.v1.GetOutputRequest.wait:type_name -> google.protobuf.Duration
+	53, // 71: raftsched.v1.GetOutputRequest.read:type_name -> raftsched.v1.ReadOptions
+	56, // 72: raftsched.v1.WaitForResultsRequest.timeout:type_name -> google.protobuf.Duration
+	55, // 73: raftsched.v1.WaitForResultsRequest.job_names:type_name -> raftsched.v1.JobName
+	46, // 74: raftsched.v1.WaitForResultsResponse.outcomes:type_name -> raftsched.v1.AwaitedResult
+	4,  // 75: raftsched.v1.AwaitedResult.encoding:type_name -> raftsched.v1.ResultEncoding
+	11, // 76: raftsched.v1.ExecutionService.GetExecution:input_type -> raftsched.v1.GetExecutionRequest
+	13, // 77: raftsched.v1.ExecutionService.ListExecutions:input_type -> raftsched.v1.ListExecutionsRequest
+	16, // 78: raftsched.v1.ExecutionService.ListSkippedOccurrences:input_type -> raftsched.v1.ListSkippedOccurrencesRequest
+	31, // 79: raftsched.v1.ExecutionService.ListOccurrences:input_type -> raftsched.v1.ListOccurrencesRequest
+	34, // 80: raftsched.v1.ExecutionService.CancelExecution:input_type -> raftsched.v1.CancelExecutionRequest
+	36, // 81: raftsched.v1.ExecutionService.RetryExecution:input_type -> raftsched.v1.RetryExecutionRequest
+	38, // 82: raftsched.v1.ExecutionService.RetryJob:input_type -> raftsched.v1.RetryJobRequest
+	40, // 83: raftsched.v1.ExecutionService.GetResult:input_type -> raftsched.v1.GetResultRequest
+	42, // 84: raftsched.v1.ExecutionService.GetOutput:input_type -> raftsched.v1.GetOutputRequest
+	44, // 85: raftsched.v1.ExecutionService.WaitForResults:input_type -> raftsched.v1.WaitForResultsRequest
+	19, // 86: raftsched.v1.ExecutionService.ListDeadLetters:input_type -> raftsched.v1.ListDeadLettersRequest
+	25, // 87: raftsched.v1.ExecutionService.ListFailureGroups:input_type -> raftsched.v1.ListFailureGroupsRequest
+	27, // 88: raftsched.v1.ExecutionService.ReplayDeadLetters:input_type -> raftsched.v1.ReplayDeadLettersRequest
+	29, // 89: raftsched.v1.ExecutionService.DiscardDeadLetters:input_type -> raftsched.v1.DiscardDeadLettersRequest
+	12, // 90: raftsched.v1.ExecutionService.GetExecution:output_type -> raftsched.v1.GetExecutionResponse
+	14, // 91: raftsched.v1.ExecutionService.ListExecutions:output_type -> raftsched.v1.ListExecutionsResponse
+	17, // 92: raftsched.v1.ExecutionService.ListSkippedOccurrences:output_type -> raftsched.v1.ListSkippedOccurrencesResponse
+	33, // 93: raftsched.v1.ExecutionService.ListOccurrences:output_type -> raftsched.v1.ListOccurrencesResponse
+	35, // 94: raftsched.v1.ExecutionService.CancelExecution:output_type -> raftsched.v1.CancelExecutionResponse
+	37, // 95: raftsched.v1.ExecutionService.RetryExecution:output_type -> raftsched.v1.RetryExecutionResponse
+	39, // 96: raftsched.v1.ExecutionService.RetryJob:output_type -> raftsched.v1.RetryJobResponse
+	41, // 97: raftsched.v1.ExecutionService.GetResult:output_type -> raftsched.v1.GetResultResponse
+	43, // 98: raftsched.v1.ExecutionService.GetOutput:output_type -> raftsched.v1.GetOutputResponse
+	45, // 99: raftsched.v1.ExecutionService.WaitForResults:output_type -> raftsched.v1.WaitForResultsResponse
+	20, // 100: raftsched.v1.ExecutionService.ListDeadLetters:output_type -> raftsched.v1.ListDeadLettersResponse
+	26, // 101: raftsched.v1.ExecutionService.ListFailureGroups:output_type -> raftsched.v1.ListFailureGroupsResponse
+	28, // 102: raftsched.v1.ExecutionService.ReplayDeadLetters:output_type -> raftsched.v1.ReplayDeadLettersResponse
+	30, // 103: raftsched.v1.ExecutionService.DiscardDeadLetters:output_type -> raftsched.v1.DiscardDeadLettersResponse
+	90, // [90:104] is the sub-list for method output_type
+	76, // [76:90] is the sub-list for method input_type
+	76, // [76:76] is the sub-list for extension type_name
+	76, // [76:76] is the sub-list for extension extendee
+	0,  // [0:76] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_execution_proto_init() }

@@ -893,7 +893,8 @@ type Job struct {
 	Name *string `protobuf:"bytes,3,opt,name=name,proto3,oneof" json:"name,omitempty"`
 	// The function a worker runs, such as "reports.nightly". 1–200 characters of [A-Za-z0-9_.:/-].
 	Handler string `protobuf:"bytes,4,opt,name=handler,proto3" json:"handler,omitempty"`
-	// Up to 4 MiB. It is passed to the handler unchanged.
+	// Up to 4 MiB. It is passed to the handler unchanged. A caller who may neither create nor run the jobs of the queue
+	// gets a shell job's payload as {"command": "PROGRAM …", "hidden": true}, which no request may contain.
 	Payload []byte `protobuf:"bytes,5,opt,name=payload,proto3" json:"payload,omitempty"`
 	// "application/octet-stream" when empty.
 	ContentType string `protobuf:"bytes,6,opt,name=content_type,json=contentType,proto3" json:"content_type,omitempty"`
@@ -3508,7 +3509,10 @@ type JobFilter struct {
 	// string. Up to 10 arguments. The default order is NEWEST.
 	Arguments map[string]string `protobuf:"bytes,26,rep,name=arguments,proto3" json:"arguments,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Job.last_run has failed, and waits for its retry. Use it instead of last_outcomes.
-	Retrying      bool `protobuf:"varint,27,opt,name=retrying,proto3" json:"retrying,omitempty"`
+	Retrying bool `protobuf:"varint,27,opt,name=retrying,proto3" json:"retrying,omitempty"`
+	// If set, `text`, `payload_contains` and `arguments` take the payload of a shell job for empty, except in these
+	// queues. The node sets it for a caller from whom commands are hidden.
+	CommandQueues *QueueNames `protobuf:"bytes,28,opt,name=command_queues,json=commandQueues,proto3" json:"command_queues,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3648,6 +3652,58 @@ func (x *JobFilter) GetRetrying() bool {
 	return false
 }
 
+func (x *JobFilter) GetCommandQueues() *QueueNames {
+	if x != nil {
+		return x.CommandQueues
+	}
+	return nil
+}
+
+// A list of queues, which may be present although it is empty.
+type QueueNames struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Names         []string               `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueueNames) Reset() {
+	*x = QueueNames{}
+	mi := &file_raftsched_v1_job_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueueNames) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueueNames) ProtoMessage() {}
+
+func (x *QueueNames) ProtoReflect() protoreflect.Message {
+	mi := &file_raftsched_v1_job_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueueNames.ProtoReflect.Descriptor instead.
+func (*QueueNames) Descriptor() ([]byte, []int) {
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *QueueNames) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
 type ListJobsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Jobs  []*Job                 `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"`
@@ -3661,7 +3717,7 @@ type ListJobsResponse struct {
 
 func (x *ListJobsResponse) Reset() {
 	*x = ListJobsResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[29]
+	mi := &file_raftsched_v1_job_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3673,7 +3729,7 @@ func (x *ListJobsResponse) String() string {
 func (*ListJobsResponse) ProtoMessage() {}
 
 func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[29]
+	mi := &file_raftsched_v1_job_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3686,7 +3742,7 @@ func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsResponse.ProtoReflect.Descriptor instead.
 func (*ListJobsResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{29}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListJobsResponse) GetJobs() []*Job {
@@ -3730,7 +3786,7 @@ type CancelJobRequest struct {
 
 func (x *CancelJobRequest) Reset() {
 	*x = CancelJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[30]
+	mi := &file_raftsched_v1_job_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3742,7 +3798,7 @@ func (x *CancelJobRequest) String() string {
 func (*CancelJobRequest) ProtoMessage() {}
 
 func (x *CancelJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[30]
+	mi := &file_raftsched_v1_job_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3755,7 +3811,7 @@ func (x *CancelJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJobRequest.ProtoReflect.Descriptor instead.
 func (*CancelJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{30}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CancelJobRequest) GetId() uint64 {
@@ -3789,7 +3845,7 @@ type CancelJobResponse struct {
 
 func (x *CancelJobResponse) Reset() {
 	*x = CancelJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[31]
+	mi := &file_raftsched_v1_job_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3801,7 +3857,7 @@ func (x *CancelJobResponse) String() string {
 func (*CancelJobResponse) ProtoMessage() {}
 
 func (x *CancelJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[31]
+	mi := &file_raftsched_v1_job_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3814,7 +3870,7 @@ func (x *CancelJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJobResponse.ProtoReflect.Descriptor instead.
 func (*CancelJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{31}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CancelJobResponse) GetJob() *Job {
@@ -3849,7 +3905,7 @@ type CancelJobsByKeyRequest struct {
 
 func (x *CancelJobsByKeyRequest) Reset() {
 	*x = CancelJobsByKeyRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[32]
+	mi := &file_raftsched_v1_job_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3861,7 +3917,7 @@ func (x *CancelJobsByKeyRequest) String() string {
 func (*CancelJobsByKeyRequest) ProtoMessage() {}
 
 func (x *CancelJobsByKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[32]
+	mi := &file_raftsched_v1_job_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3874,7 +3930,7 @@ func (x *CancelJobsByKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJobsByKeyRequest.ProtoReflect.Descriptor instead.
 func (*CancelJobsByKeyRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{32}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CancelJobsByKeyRequest) GetNamespace() string {
@@ -3930,7 +3986,7 @@ type CancelJobsByKeyResponse struct {
 
 func (x *CancelJobsByKeyResponse) Reset() {
 	*x = CancelJobsByKeyResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[33]
+	mi := &file_raftsched_v1_job_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3942,7 +3998,7 @@ func (x *CancelJobsByKeyResponse) String() string {
 func (*CancelJobsByKeyResponse) ProtoMessage() {}
 
 func (x *CancelJobsByKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[33]
+	mi := &file_raftsched_v1_job_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3955,7 +4011,7 @@ func (x *CancelJobsByKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJobsByKeyResponse.ProtoReflect.Descriptor instead.
 func (*CancelJobsByKeyResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{33}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CancelJobsByKeyResponse) GetJobIds() []uint64 {
@@ -3992,7 +4048,7 @@ type UpdateJobRequest struct {
 
 func (x *UpdateJobRequest) Reset() {
 	*x = UpdateJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[34]
+	mi := &file_raftsched_v1_job_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4004,7 +4060,7 @@ func (x *UpdateJobRequest) String() string {
 func (*UpdateJobRequest) ProtoMessage() {}
 
 func (x *UpdateJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[34]
+	mi := &file_raftsched_v1_job_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4017,7 +4073,7 @@ func (x *UpdateJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateJobRequest.ProtoReflect.Descriptor instead.
 func (*UpdateJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{34}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *UpdateJobRequest) GetJob() *Job {
@@ -4065,7 +4121,7 @@ type UpdateJobResponse struct {
 
 func (x *UpdateJobResponse) Reset() {
 	*x = UpdateJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[35]
+	mi := &file_raftsched_v1_job_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4077,7 +4133,7 @@ func (x *UpdateJobResponse) String() string {
 func (*UpdateJobResponse) ProtoMessage() {}
 
 func (x *UpdateJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[35]
+	mi := &file_raftsched_v1_job_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4090,7 +4146,7 @@ func (x *UpdateJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateJobResponse.ProtoReflect.Descriptor instead.
 func (*UpdateJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{35}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *UpdateJobResponse) GetJob() *Job {
@@ -4124,7 +4180,7 @@ type PauseJobRequest struct {
 
 func (x *PauseJobRequest) Reset() {
 	*x = PauseJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[36]
+	mi := &file_raftsched_v1_job_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4136,7 +4192,7 @@ func (x *PauseJobRequest) String() string {
 func (*PauseJobRequest) ProtoMessage() {}
 
 func (x *PauseJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[36]
+	mi := &file_raftsched_v1_job_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4149,7 +4205,7 @@ func (x *PauseJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseJobRequest.ProtoReflect.Descriptor instead.
 func (*PauseJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{36}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *PauseJobRequest) GetId() uint64 {
@@ -4190,7 +4246,7 @@ type PauseJobResponse struct {
 
 func (x *PauseJobResponse) Reset() {
 	*x = PauseJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[37]
+	mi := &file_raftsched_v1_job_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4202,7 +4258,7 @@ func (x *PauseJobResponse) String() string {
 func (*PauseJobResponse) ProtoMessage() {}
 
 func (x *PauseJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[37]
+	mi := &file_raftsched_v1_job_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4215,7 +4271,7 @@ func (x *PauseJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseJobResponse.ProtoReflect.Descriptor instead.
 func (*PauseJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{37}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PauseJobResponse) GetJob() *Job {
@@ -4245,7 +4301,7 @@ type ResumeJobRequest struct {
 
 func (x *ResumeJobRequest) Reset() {
 	*x = ResumeJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[38]
+	mi := &file_raftsched_v1_job_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4257,7 +4313,7 @@ func (x *ResumeJobRequest) String() string {
 func (*ResumeJobRequest) ProtoMessage() {}
 
 func (x *ResumeJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[38]
+	mi := &file_raftsched_v1_job_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4270,7 +4326,7 @@ func (x *ResumeJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeJobRequest.ProtoReflect.Descriptor instead.
 func (*ResumeJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{38}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ResumeJobRequest) GetId() uint64 {
@@ -4304,7 +4360,7 @@ type ResumeJobResponse struct {
 
 func (x *ResumeJobResponse) Reset() {
 	*x = ResumeJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[39]
+	mi := &file_raftsched_v1_job_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4316,7 +4372,7 @@ func (x *ResumeJobResponse) String() string {
 func (*ResumeJobResponse) ProtoMessage() {}
 
 func (x *ResumeJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[39]
+	mi := &file_raftsched_v1_job_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4329,7 +4385,7 @@ func (x *ResumeJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeJobResponse.ProtoReflect.Descriptor instead.
 func (*ResumeJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{39}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ResumeJobResponse) GetJob() *Job {
@@ -4370,7 +4426,7 @@ type TriggerJobRequest struct {
 
 func (x *TriggerJobRequest) Reset() {
 	*x = TriggerJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[40]
+	mi := &file_raftsched_v1_job_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4382,7 +4438,7 @@ func (x *TriggerJobRequest) String() string {
 func (*TriggerJobRequest) ProtoMessage() {}
 
 func (x *TriggerJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[40]
+	mi := &file_raftsched_v1_job_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4395,7 +4451,7 @@ func (x *TriggerJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerJobRequest.ProtoReflect.Descriptor instead.
 func (*TriggerJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{40}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *TriggerJobRequest) GetId() uint64 {
@@ -4467,7 +4523,7 @@ type TriggerJobResponse struct {
 
 func (x *TriggerJobResponse) Reset() {
 	*x = TriggerJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[41]
+	mi := &file_raftsched_v1_job_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4479,7 +4535,7 @@ func (x *TriggerJobResponse) String() string {
 func (*TriggerJobResponse) ProtoMessage() {}
 
 func (x *TriggerJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[41]
+	mi := &file_raftsched_v1_job_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4492,7 +4548,7 @@ func (x *TriggerJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerJobResponse.ProtoReflect.Descriptor instead.
 func (*TriggerJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{41}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *TriggerJobResponse) GetExecutionId() uint64 {
@@ -4537,7 +4593,7 @@ type RescheduleJobRequest struct {
 
 func (x *RescheduleJobRequest) Reset() {
 	*x = RescheduleJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[42]
+	mi := &file_raftsched_v1_job_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4549,7 +4605,7 @@ func (x *RescheduleJobRequest) String() string {
 func (*RescheduleJobRequest) ProtoMessage() {}
 
 func (x *RescheduleJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[42]
+	mi := &file_raftsched_v1_job_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4562,7 +4618,7 @@ func (x *RescheduleJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RescheduleJobRequest.ProtoReflect.Descriptor instead.
 func (*RescheduleJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{42}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RescheduleJobRequest) GetId() uint64 {
@@ -4603,7 +4659,7 @@ type RescheduleJobResponse struct {
 
 func (x *RescheduleJobResponse) Reset() {
 	*x = RescheduleJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[43]
+	mi := &file_raftsched_v1_job_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4615,7 +4671,7 @@ func (x *RescheduleJobResponse) String() string {
 func (*RescheduleJobResponse) ProtoMessage() {}
 
 func (x *RescheduleJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[43]
+	mi := &file_raftsched_v1_job_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4628,7 +4684,7 @@ func (x *RescheduleJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RescheduleJobResponse.ProtoReflect.Descriptor instead.
 func (*RescheduleJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{43}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RescheduleJobResponse) GetJob() *Job {
@@ -4658,7 +4714,7 @@ type DeleteJobRequest struct {
 
 func (x *DeleteJobRequest) Reset() {
 	*x = DeleteJobRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[44]
+	mi := &file_raftsched_v1_job_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4670,7 +4726,7 @@ func (x *DeleteJobRequest) String() string {
 func (*DeleteJobRequest) ProtoMessage() {}
 
 func (x *DeleteJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[44]
+	mi := &file_raftsched_v1_job_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4683,7 +4739,7 @@ func (x *DeleteJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJobRequest.ProtoReflect.Descriptor instead.
 func (*DeleteJobRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{44}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DeleteJobRequest) GetId() uint64 {
@@ -4724,7 +4780,7 @@ type PreviewScheduleRequest struct {
 
 func (x *PreviewScheduleRequest) Reset() {
 	*x = PreviewScheduleRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[45]
+	mi := &file_raftsched_v1_job_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4736,7 +4792,7 @@ func (x *PreviewScheduleRequest) String() string {
 func (*PreviewScheduleRequest) ProtoMessage() {}
 
 func (x *PreviewScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[45]
+	mi := &file_raftsched_v1_job_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4749,7 +4805,7 @@ func (x *PreviewScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewScheduleRequest.ProtoReflect.Descriptor instead.
 func (*PreviewScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{45}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *PreviewScheduleRequest) GetJob() *Job {
@@ -4798,7 +4854,7 @@ type PreviewScheduleResponse struct {
 
 func (x *PreviewScheduleResponse) Reset() {
 	*x = PreviewScheduleResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[46]
+	mi := &file_raftsched_v1_job_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4810,7 +4866,7 @@ func (x *PreviewScheduleResponse) String() string {
 func (*PreviewScheduleResponse) ProtoMessage() {}
 
 func (x *PreviewScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[46]
+	mi := &file_raftsched_v1_job_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4823,7 +4879,7 @@ func (x *PreviewScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewScheduleResponse.ProtoReflect.Descriptor instead.
 func (*PreviewScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{46}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PreviewScheduleResponse) GetTicks() []*timestamppb.Timestamp {
@@ -4882,7 +4938,7 @@ type ScheduleMark struct {
 
 func (x *ScheduleMark) Reset() {
 	*x = ScheduleMark{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[47]
+	mi := &file_raftsched_v1_job_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4894,7 +4950,7 @@ func (x *ScheduleMark) String() string {
 func (*ScheduleMark) ProtoMessage() {}
 
 func (x *ScheduleMark) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[47]
+	mi := &file_raftsched_v1_job_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4907,7 +4963,7 @@ func (x *ScheduleMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleMark.ProtoReflect.Descriptor instead.
 func (*ScheduleMark) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{47}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ScheduleMark) GetKind() ScheduleMarkKind {
@@ -4961,7 +5017,7 @@ type DeleteJobResponse struct {
 
 func (x *DeleteJobResponse) Reset() {
 	*x = DeleteJobResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[48]
+	mi := &file_raftsched_v1_job_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4973,7 +5029,7 @@ func (x *DeleteJobResponse) String() string {
 func (*DeleteJobResponse) ProtoMessage() {}
 
 func (x *DeleteJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[48]
+	mi := &file_raftsched_v1_job_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4986,7 +5042,7 @@ func (x *DeleteJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJobResponse.ProtoReflect.Descriptor instead.
 func (*DeleteJobResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{48}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DeleteJobResponse) GetIndex() uint64 {
@@ -5034,7 +5090,7 @@ type ScheduleChange struct {
 
 func (x *ScheduleChange) Reset() {
 	*x = ScheduleChange{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[49]
+	mi := &file_raftsched_v1_job_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5046,7 +5102,7 @@ func (x *ScheduleChange) String() string {
 func (*ScheduleChange) ProtoMessage() {}
 
 func (x *ScheduleChange) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[49]
+	mi := &file_raftsched_v1_job_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5059,7 +5115,7 @@ func (x *ScheduleChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleChange.ProtoReflect.Descriptor instead.
 func (*ScheduleChange) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{49}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ScheduleChange) GetHandler() string {
@@ -5196,7 +5252,7 @@ type ChangeSchedulesRequest struct {
 
 func (x *ChangeSchedulesRequest) Reset() {
 	*x = ChangeSchedulesRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[50]
+	mi := &file_raftsched_v1_job_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5208,7 +5264,7 @@ func (x *ChangeSchedulesRequest) String() string {
 func (*ChangeSchedulesRequest) ProtoMessage() {}
 
 func (x *ChangeSchedulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[50]
+	mi := &file_raftsched_v1_job_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5221,7 +5277,7 @@ func (x *ChangeSchedulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeSchedulesRequest.ProtoReflect.Descriptor instead.
 func (*ChangeSchedulesRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{50}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ChangeSchedulesRequest) GetNamespace() string {
@@ -5263,7 +5319,7 @@ type ChangeSchedulesResponse struct {
 
 func (x *ChangeSchedulesResponse) Reset() {
 	*x = ChangeSchedulesResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[51]
+	mi := &file_raftsched_v1_job_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5275,7 +5331,7 @@ func (x *ChangeSchedulesResponse) String() string {
 func (*ChangeSchedulesResponse) ProtoMessage() {}
 
 func (x *ChangeSchedulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[51]
+	mi := &file_raftsched_v1_job_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5288,7 +5344,7 @@ func (x *ChangeSchedulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeSchedulesResponse.ProtoReflect.Descriptor instead.
 func (*ChangeSchedulesResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{51}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ChangeSchedulesResponse) GetResults() []*ScheduleResult {
@@ -5323,7 +5379,7 @@ type ScheduleResult struct {
 
 func (x *ScheduleResult) Reset() {
 	*x = ScheduleResult{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[52]
+	mi := &file_raftsched_v1_job_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5335,7 +5391,7 @@ func (x *ScheduleResult) String() string {
 func (*ScheduleResult) ProtoMessage() {}
 
 func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[52]
+	mi := &file_raftsched_v1_job_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5348,7 +5404,7 @@ func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleResult.ProtoReflect.Descriptor instead.
 func (*ScheduleResult) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{52}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ScheduleResult) GetExisted() bool {
@@ -5403,7 +5459,7 @@ type ListSchedulesRequest struct {
 
 func (x *ListSchedulesRequest) Reset() {
 	*x = ListSchedulesRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[53]
+	mi := &file_raftsched_v1_job_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5415,7 +5471,7 @@ func (x *ListSchedulesRequest) String() string {
 func (*ListSchedulesRequest) ProtoMessage() {}
 
 func (x *ListSchedulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[53]
+	mi := &file_raftsched_v1_job_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5428,7 +5484,7 @@ func (x *ListSchedulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSchedulesRequest.ProtoReflect.Descriptor instead.
 func (*ListSchedulesRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{53}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListSchedulesRequest) GetNamespace() string {
@@ -5486,7 +5542,7 @@ type ListSchedulesResponse struct {
 
 func (x *ListSchedulesResponse) Reset() {
 	*x = ListSchedulesResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[54]
+	mi := &file_raftsched_v1_job_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5498,7 +5554,7 @@ func (x *ListSchedulesResponse) String() string {
 func (*ListSchedulesResponse) ProtoMessage() {}
 
 func (x *ListSchedulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[54]
+	mi := &file_raftsched_v1_job_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5511,7 +5567,7 @@ func (x *ListSchedulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSchedulesResponse.ProtoReflect.Descriptor instead.
 func (*ListSchedulesResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{54}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListSchedulesResponse) GetJobs() []*Job {
@@ -5550,7 +5606,7 @@ type TaskSettings struct {
 
 func (x *TaskSettings) Reset() {
 	*x = TaskSettings{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[55]
+	mi := &file_raftsched_v1_job_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5562,7 +5618,7 @@ func (x *TaskSettings) String() string {
 func (*TaskSettings) ProtoMessage() {}
 
 func (x *TaskSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[55]
+	mi := &file_raftsched_v1_job_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5575,7 +5631,7 @@ func (x *TaskSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskSettings.ProtoReflect.Descriptor instead.
 func (*TaskSettings) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{55}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *TaskSettings) GetJob() *Job {
@@ -5613,7 +5669,7 @@ type RefreshSchedulesRequest struct {
 
 func (x *RefreshSchedulesRequest) Reset() {
 	*x = RefreshSchedulesRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[56]
+	mi := &file_raftsched_v1_job_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5625,7 +5681,7 @@ func (x *RefreshSchedulesRequest) String() string {
 func (*RefreshSchedulesRequest) ProtoMessage() {}
 
 func (x *RefreshSchedulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[56]
+	mi := &file_raftsched_v1_job_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5638,7 +5694,7 @@ func (x *RefreshSchedulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshSchedulesRequest.ProtoReflect.Descriptor instead.
 func (*RefreshSchedulesRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{56}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RefreshSchedulesRequest) GetNamespace() string {
@@ -5684,7 +5740,7 @@ type RefreshSchedulesResponse struct {
 
 func (x *RefreshSchedulesResponse) Reset() {
 	*x = RefreshSchedulesResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[57]
+	mi := &file_raftsched_v1_job_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5696,7 +5752,7 @@ func (x *RefreshSchedulesResponse) String() string {
 func (*RefreshSchedulesResponse) ProtoMessage() {}
 
 func (x *RefreshSchedulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[57]
+	mi := &file_raftsched_v1_job_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5709,7 +5765,7 @@ func (x *RefreshSchedulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshSchedulesResponse.ProtoReflect.Descriptor instead.
 func (*RefreshSchedulesResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{57}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RefreshSchedulesResponse) GetChanged() uint32 {
@@ -5751,7 +5807,7 @@ type CheckSchedulesRequest struct {
 
 func (x *CheckSchedulesRequest) Reset() {
 	*x = CheckSchedulesRequest{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[58]
+	mi := &file_raftsched_v1_job_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5763,7 +5819,7 @@ func (x *CheckSchedulesRequest) String() string {
 func (*CheckSchedulesRequest) ProtoMessage() {}
 
 func (x *CheckSchedulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[58]
+	mi := &file_raftsched_v1_job_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5776,7 +5832,7 @@ func (x *CheckSchedulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckSchedulesRequest.ProtoReflect.Descriptor instead.
 func (*CheckSchedulesRequest) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{58}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *CheckSchedulesRequest) GetNamespace() string {
@@ -5803,7 +5859,7 @@ type CheckSchedulesResponse struct {
 
 func (x *CheckSchedulesResponse) Reset() {
 	*x = CheckSchedulesResponse{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[59]
+	mi := &file_raftsched_v1_job_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5815,7 +5871,7 @@ func (x *CheckSchedulesResponse) String() string {
 func (*CheckSchedulesResponse) ProtoMessage() {}
 
 func (x *CheckSchedulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[59]
+	mi := &file_raftsched_v1_job_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5828,7 +5884,7 @@ func (x *CheckSchedulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckSchedulesResponse.ProtoReflect.Descriptor instead.
 func (*CheckSchedulesResponse) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{59}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *CheckSchedulesResponse) GetNeeds() []*ScheduleNeeds {
@@ -5852,7 +5908,7 @@ type ScheduleNeeds struct {
 
 func (x *ScheduleNeeds) Reset() {
 	*x = ScheduleNeeds{}
-	mi := &file_raftsched_v1_job_proto_msgTypes[60]
+	mi := &file_raftsched_v1_job_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5864,7 +5920,7 @@ func (x *ScheduleNeeds) String() string {
 func (*ScheduleNeeds) ProtoMessage() {}
 
 func (x *ScheduleNeeds) ProtoReflect() protoreflect.Message {
-	mi := &file_raftsched_v1_job_proto_msgTypes[60]
+	mi := &file_raftsched_v1_job_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5877,7 +5933,7 @@ func (x *ScheduleNeeds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleNeeds.ProtoReflect.Descriptor instead.
 func (*ScheduleNeeds) Descriptor() ([]byte, []int) {
-	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{60}
+	return file_raftsched_v1_job_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ScheduleNeeds) GetHandler() string {
@@ -6139,7 +6195,7 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x10payload_previews\x18\x1e \x01(\bR\x0fpayloadPreviews\x12\x1b\n" +
 	"\thost_jobs\x18\x1f \x01(\bR\bhostJobs\",\n" +
 	"\x0eSearchProgress\x12\x1a\n" +
-	"\bfraction\x18\x01 \x01(\x01R\bfraction\"\xb9\x05\n" +
+	"\bfraction\x18\x01 \x01(\x01R\bfraction\"\xfa\x05\n" +
 	"\tJobFilter\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.raftsched.v1.JobStateR\x05state\x12\x18\n" +
@@ -6155,13 +6211,17 @@ const file_raftsched_v1_job_proto_rawDesc = "" +
 	"\x10payload_contains\x18\x18 \x01(\tR\x0fpayloadContains\x12\x10\n" +
 	"\x03key\x18\x19 \x01(\tR\x03key\x12D\n" +
 	"\targuments\x18\x1a \x03(\v2&.raftsched.v1.JobFilter.ArgumentsEntryR\targuments\x12\x1a\n" +
-	"\bretrying\x18\x1b \x01(\bR\bretrying\x1a9\n" +
+	"\bretrying\x18\x1b \x01(\bR\bretrying\x12?\n" +
+	"\x0ecommand_queues\x18\x1c \x01(\v2\x18.raftsched.v1.QueueNamesR\rcommandQueues\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a<\n" +
 	"\x0eArgumentsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb1\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\"\n" +
+	"\n" +
+	"QueueNames\x12\x14\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\"\xb1\x01\n" +
 	"\x10ListJobsResponse\x12%\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x11.raftsched.v1.JobR\x04jobs\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
@@ -6474,7 +6534,7 @@ func file_raftsched_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_raftsched_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_raftsched_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
+var file_raftsched_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 66)
 var file_raftsched_v1_job_proto_goTypes = []any{
 	(IfWaiting)(0),                   // 0: raftsched.v1.IfWaiting
 	(IfRunning)(0),                   // 1: raftsched.v1.IfRunning
@@ -6519,100 +6579,101 @@ var file_raftsched_v1_job_proto_goTypes = []any{
 	(*ListJobsRequest)(nil),          // 40: raftsched.v1.ListJobsRequest
 	(*SearchProgress)(nil),           // 41: raftsched.v1.SearchProgress
 	(*JobFilter)(nil),                // 42: raftsched.v1.JobFilter
-	(*ListJobsResponse)(nil),         // 43: raftsched.v1.ListJobsResponse
-	(*CancelJobRequest)(nil),         // 44: raftsched.v1.CancelJobRequest
-	(*CancelJobResponse)(nil),        // 45: raftsched.v1.CancelJobResponse
-	(*CancelJobsByKeyRequest)(nil),   // 46: raftsched.v1.CancelJobsByKeyRequest
-	(*CancelJobsByKeyResponse)(nil),  // 47: raftsched.v1.CancelJobsByKeyResponse
-	(*UpdateJobRequest)(nil),         // 48: raftsched.v1.UpdateJobRequest
-	(*UpdateJobResponse)(nil),        // 49: raftsched.v1.UpdateJobResponse
-	(*PauseJobRequest)(nil),          // 50: raftsched.v1.PauseJobRequest
-	(*PauseJobResponse)(nil),         // 51: raftsched.v1.PauseJobResponse
-	(*ResumeJobRequest)(nil),         // 52: raftsched.v1.ResumeJobRequest
-	(*ResumeJobResponse)(nil),        // 53: raftsched.v1.ResumeJobResponse
-	(*TriggerJobRequest)(nil),        // 54: raftsched.v1.TriggerJobRequest
-	(*TriggerJobResponse)(nil),       // 55: raftsched.v1.TriggerJobResponse
-	(*RescheduleJobRequest)(nil),     // 56: raftsched.v1.RescheduleJobRequest
-	(*RescheduleJobResponse)(nil),    // 57: raftsched.v1.RescheduleJobResponse
-	(*DeleteJobRequest)(nil),         // 58: raftsched.v1.DeleteJobRequest
-	(*PreviewScheduleRequest)(nil),   // 59: raftsched.v1.PreviewScheduleRequest
-	(*PreviewScheduleResponse)(nil),  // 60: raftsched.v1.PreviewScheduleResponse
-	(*ScheduleMark)(nil),             // 61: raftsched.v1.ScheduleMark
-	(*DeleteJobResponse)(nil),        // 62: raftsched.v1.DeleteJobResponse
-	(*ScheduleChange)(nil),           // 63: raftsched.v1.ScheduleChange
-	(*ChangeSchedulesRequest)(nil),   // 64: raftsched.v1.ChangeSchedulesRequest
-	(*ChangeSchedulesResponse)(nil),  // 65: raftsched.v1.ChangeSchedulesResponse
-	(*ScheduleResult)(nil),           // 66: raftsched.v1.ScheduleResult
-	(*ListSchedulesRequest)(nil),     // 67: raftsched.v1.ListSchedulesRequest
-	(*ListSchedulesResponse)(nil),    // 68: raftsched.v1.ListSchedulesResponse
-	(*TaskSettings)(nil),             // 69: raftsched.v1.TaskSettings
-	(*RefreshSchedulesRequest)(nil),  // 70: raftsched.v1.RefreshSchedulesRequest
-	(*RefreshSchedulesResponse)(nil), // 71: raftsched.v1.RefreshSchedulesResponse
-	(*CheckSchedulesRequest)(nil),    // 72: raftsched.v1.CheckSchedulesRequest
-	(*CheckSchedulesResponse)(nil),   // 73: raftsched.v1.CheckSchedulesResponse
-	(*ScheduleNeeds)(nil),            // 74: raftsched.v1.ScheduleNeeds
-	nil,                              // 75: raftsched.v1.Job.LabelsEntry
-	nil,                              // 76: raftsched.v1.JobFilter.LabelsEntry
-	nil,                              // 77: raftsched.v1.JobFilter.ArgumentsEntry
-	nil,                              // 78: raftsched.v1.RefreshSchedulesResponse.ConflictsEntry
-	(*timestamppb.Timestamp)(nil),    // 79: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 80: google.protobuf.Duration
-	(*anypb.Any)(nil),                // 81: google.protobuf.Any
-	(*fieldmaskpb.FieldMask)(nil),    // 82: google.protobuf.FieldMask
+	(*QueueNames)(nil),               // 43: raftsched.v1.QueueNames
+	(*ListJobsResponse)(nil),         // 44: raftsched.v1.ListJobsResponse
+	(*CancelJobRequest)(nil),         // 45: raftsched.v1.CancelJobRequest
+	(*CancelJobResponse)(nil),        // 46: raftsched.v1.CancelJobResponse
+	(*CancelJobsByKeyRequest)(nil),   // 47: raftsched.v1.CancelJobsByKeyRequest
+	(*CancelJobsByKeyResponse)(nil),  // 48: raftsched.v1.CancelJobsByKeyResponse
+	(*UpdateJobRequest)(nil),         // 49: raftsched.v1.UpdateJobRequest
+	(*UpdateJobResponse)(nil),        // 50: raftsched.v1.UpdateJobResponse
+	(*PauseJobRequest)(nil),          // 51: raftsched.v1.PauseJobRequest
+	(*PauseJobResponse)(nil),         // 52: raftsched.v1.PauseJobResponse
+	(*ResumeJobRequest)(nil),         // 53: raftsched.v1.ResumeJobRequest
+	(*ResumeJobResponse)(nil),        // 54: raftsched.v1.ResumeJobResponse
+	(*TriggerJobRequest)(nil),        // 55: raftsched.v1.TriggerJobRequest
+	(*TriggerJobResponse)(nil),       // 56: raftsched.v1.TriggerJobResponse
+	(*RescheduleJobRequest)(nil),     // 57: raftsched.v1.RescheduleJobRequest
+	(*RescheduleJobResponse)(nil),    // 58: raftsched.v1.RescheduleJobResponse
+	(*DeleteJobRequest)(nil),         // 59: raftsched.v1.DeleteJobRequest
+	(*PreviewScheduleRequest)(nil),   // 60: raftsched.v1.PreviewScheduleRequest
+	(*PreviewScheduleResponse)(nil),  // 61: raftsched.v1.PreviewScheduleResponse
+	(*ScheduleMark)(nil),             // 62: raftsched.v1.ScheduleMark
+	(*DeleteJobResponse)(nil),        // 63: raftsched.v1.DeleteJobResponse
+	(*ScheduleChange)(nil),           // 64: raftsched.v1.ScheduleChange
+	(*ChangeSchedulesRequest)(nil),   // 65: raftsched.v1.ChangeSchedulesRequest
+	(*ChangeSchedulesResponse)(nil),  // 66: raftsched.v1.ChangeSchedulesResponse
+	(*ScheduleResult)(nil),           // 67: raftsched.v1.ScheduleResult
+	(*ListSchedulesRequest)(nil),     // 68: raftsched.v1.ListSchedulesRequest
+	(*ListSchedulesResponse)(nil),    // 69: raftsched.v1.ListSchedulesResponse
+	(*TaskSettings)(nil),             // 70: raftsched.v1.TaskSettings
+	(*RefreshSchedulesRequest)(nil),  // 71: raftsched.v1.RefreshSchedulesRequest
+	(*RefreshSchedulesResponse)(nil), // 72: raftsched.v1.RefreshSchedulesResponse
+	(*CheckSchedulesRequest)(nil),    // 73: raftsched.v1.CheckSchedulesRequest
+	(*CheckSchedulesResponse)(nil),   // 74: raftsched.v1.CheckSchedulesResponse
+	(*ScheduleNeeds)(nil),            // 75: raftsched.v1.ScheduleNeeds
+	nil,                              // 76: raftsched.v1.Job.LabelsEntry
+	nil,                              // 77: raftsched.v1.JobFilter.LabelsEntry
+	nil,                              // 78: raftsched.v1.JobFilter.ArgumentsEntry
+	nil,                              // 79: raftsched.v1.RefreshSchedulesResponse.ConflictsEntry
+	(*timestamppb.Timestamp)(nil),    // 80: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 81: google.protobuf.Duration
+	(*anypb.Any)(nil),                // 82: google.protobuf.Any
+	(*fieldmaskpb.FieldMask)(nil),    // 83: google.protobuf.FieldMask
 }
 var file_raftsched_v1_job_proto_depIdxs = []int32{
-	75,  // 0: raftsched.v1.Job.labels:type_name -> raftsched.v1.Job.LabelsEntry
-	79,  // 1: raftsched.v1.Job.run_at:type_name -> google.protobuf.Timestamp
+	76,  // 0: raftsched.v1.Job.labels:type_name -> raftsched.v1.Job.LabelsEntry
+	80,  // 1: raftsched.v1.Job.run_at:type_name -> google.protobuf.Timestamp
 	17,  // 2: raftsched.v1.Job.cron:type_name -> raftsched.v1.Cron
 	19,  // 3: raftsched.v1.Job.interval:type_name -> raftsched.v1.Interval
 	20,  // 4: raftsched.v1.Job.dependencies:type_name -> raftsched.v1.Dependencies
-	80,  // 5: raftsched.v1.Job.delay:type_name -> google.protobuf.Duration
-	80,  // 6: raftsched.v1.Job.jitter:type_name -> google.protobuf.Duration
+	81,  // 5: raftsched.v1.Job.delay:type_name -> google.protobuf.Duration
+	81,  // 6: raftsched.v1.Job.jitter:type_name -> google.protobuf.Duration
 	21,  // 7: raftsched.v1.Job.retry:type_name -> raftsched.v1.RetryPolicy
-	80,  // 8: raftsched.v1.Job.run_timeout:type_name -> google.protobuf.Duration
-	80,  // 9: raftsched.v1.Job.start_deadline:type_name -> google.protobuf.Duration
+	81,  // 8: raftsched.v1.Job.run_timeout:type_name -> google.protobuf.Duration
+	81,  // 9: raftsched.v1.Job.start_deadline:type_name -> google.protobuf.Duration
 	8,   // 10: raftsched.v1.Job.overlap:type_name -> raftsched.v1.OverlapPolicy
 	9,   // 11: raftsched.v1.Job.catch_up:type_name -> raftsched.v1.CatchUpPolicy
 	22,  // 12: raftsched.v1.Job.retention:type_name -> raftsched.v1.Retention
-	80,  // 13: raftsched.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
-	80,  // 14: raftsched.v1.Job.catch_up_interval:type_name -> google.protobuf.Duration
+	81,  // 13: raftsched.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
+	81,  // 14: raftsched.v1.Job.catch_up_interval:type_name -> google.protobuf.Duration
 	10,  // 15: raftsched.v1.Job.state:type_name -> raftsched.v1.JobState
-	79,  // 16: raftsched.v1.Job.create_time:type_name -> google.protobuf.Timestamp
-	79,  // 17: raftsched.v1.Job.next_run_time:type_name -> google.protobuf.Timestamp
-	79,  // 18: raftsched.v1.Job.cancel_time:type_name -> google.protobuf.Timestamp
-	79,  // 19: raftsched.v1.Job.pause_time:type_name -> google.protobuf.Timestamp
+	80,  // 16: raftsched.v1.Job.create_time:type_name -> google.protobuf.Timestamp
+	80,  // 17: raftsched.v1.Job.next_run_time:type_name -> google.protobuf.Timestamp
+	80,  // 18: raftsched.v1.Job.cancel_time:type_name -> google.protobuf.Timestamp
+	80,  // 19: raftsched.v1.Job.pause_time:type_name -> google.protobuf.Timestamp
 	23,  // 20: raftsched.v1.Job.last_run:type_name -> raftsched.v1.Run
 	23,  // 21: raftsched.v1.Job.recent_runs:type_name -> raftsched.v1.Run
 	23,  // 22: raftsched.v1.Job.unsuccessful_run:type_name -> raftsched.v1.Run
 	2,   // 23: raftsched.v1.Job.jitter_mode:type_name -> raftsched.v1.JitterMode
-	80,  // 24: raftsched.v1.Job.start_delay:type_name -> google.protobuf.Duration
-	80,  // 25: raftsched.v1.Job.end_delay:type_name -> google.protobuf.Duration
+	81,  // 24: raftsched.v1.Job.start_delay:type_name -> google.protobuf.Duration
+	81,  // 25: raftsched.v1.Job.end_delay:type_name -> google.protobuf.Duration
 	15,  // 26: raftsched.v1.Job.parent:type_name -> raftsched.v1.Parent
 	16,  // 27: raftsched.v1.Job.children:type_name -> raftsched.v1.ChildCounts
 	0,   // 28: raftsched.v1.Job.if_waiting:type_name -> raftsched.v1.IfWaiting
 	1,   // 29: raftsched.v1.Job.if_running:type_name -> raftsched.v1.IfRunning
-	80,  // 30: raftsched.v1.Job.max_delay:type_name -> google.protobuf.Duration
-	80,  // 31: raftsched.v1.Job.at_most_once_grace:type_name -> google.protobuf.Duration
+	81,  // 30: raftsched.v1.Job.max_delay:type_name -> google.protobuf.Duration
+	81,  // 31: raftsched.v1.Job.at_most_once_grace:type_name -> google.protobuf.Duration
 	3,   // 32: raftsched.v1.Cron.gap:type_name -> raftsched.v1.GapPolicy
 	4,   // 33: raftsched.v1.Cron.fold:type_name -> raftsched.v1.FoldPolicy
-	79,  // 34: raftsched.v1.Cron.start:type_name -> google.protobuf.Timestamp
-	79,  // 35: raftsched.v1.Cron.end:type_name -> google.protobuf.Timestamp
+	80,  // 34: raftsched.v1.Cron.start:type_name -> google.protobuf.Timestamp
+	80,  // 35: raftsched.v1.Cron.end:type_name -> google.protobuf.Timestamp
 	18,  // 36: raftsched.v1.Cron.calendars:type_name -> raftsched.v1.CalendarUse
 	5,   // 37: raftsched.v1.CalendarUse.rule:type_name -> raftsched.v1.CalendarRule
-	80,  // 38: raftsched.v1.Interval.every:type_name -> google.protobuf.Duration
-	79,  // 39: raftsched.v1.Interval.start:type_name -> google.protobuf.Timestamp
-	79,  // 40: raftsched.v1.Interval.end:type_name -> google.protobuf.Timestamp
+	81,  // 38: raftsched.v1.Interval.every:type_name -> google.protobuf.Duration
+	80,  // 39: raftsched.v1.Interval.start:type_name -> google.protobuf.Timestamp
+	80,  // 40: raftsched.v1.Interval.end:type_name -> google.protobuf.Timestamp
 	6,   // 41: raftsched.v1.Dependencies.rule:type_name -> raftsched.v1.DependencyRule
-	80,  // 42: raftsched.v1.RetryPolicy.initial_backoff:type_name -> google.protobuf.Duration
-	80,  // 43: raftsched.v1.RetryPolicy.max_backoff:type_name -> google.protobuf.Duration
+	81,  // 42: raftsched.v1.RetryPolicy.initial_backoff:type_name -> google.protobuf.Duration
+	81,  // 43: raftsched.v1.RetryPolicy.max_backoff:type_name -> google.protobuf.Duration
 	7,   // 44: raftsched.v1.RetryPolicy.backoff:type_name -> raftsched.v1.Backoff
-	80,  // 45: raftsched.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
-	80,  // 46: raftsched.v1.Retention.max_age:type_name -> google.protobuf.Duration
-	79,  // 47: raftsched.v1.Run.scheduled_for:type_name -> google.protobuf.Timestamp
+	81,  // 45: raftsched.v1.RetryPolicy.max_elapsed:type_name -> google.protobuf.Duration
+	81,  // 46: raftsched.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	80,  // 47: raftsched.v1.Run.scheduled_for:type_name -> google.protobuf.Timestamp
 	11,  // 48: raftsched.v1.Run.outcome:type_name -> raftsched.v1.RunOutcome
-	79,  // 49: raftsched.v1.Run.start_time:type_name -> google.protobuf.Timestamp
-	79,  // 50: raftsched.v1.Run.end_time:type_name -> google.protobuf.Timestamp
-	79,  // 51: raftsched.v1.Run.wake_time:type_name -> google.protobuf.Timestamp
+	80,  // 49: raftsched.v1.Run.start_time:type_name -> google.protobuf.Timestamp
+	80,  // 50: raftsched.v1.Run.end_time:type_name -> google.protobuf.Timestamp
+	80,  // 51: raftsched.v1.Run.wake_time:type_name -> google.protobuf.Timestamp
 	14,  // 52: raftsched.v1.CreateJobRequest.job:type_name -> raftsched.v1.Job
 	14,  // 53: raftsched.v1.CreateJobResponse.job:type_name -> raftsched.v1.Job
 	14,  // 54: raftsched.v1.BatchCreateJobsRequest.jobs:type_name -> raftsched.v1.Job
@@ -6620,12 +6681,12 @@ var file_raftsched_v1_job_proto_depIdxs = []int32{
 	33,  // 56: raftsched.v1.BulkCreateJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
 	31,  // 57: raftsched.v1.SendJobsRequest.sends:type_name -> raftsched.v1.Send
 	24,  // 58: raftsched.v1.Send.request:type_name -> raftsched.v1.CreateJobRequest
-	64,  // 59: raftsched.v1.Send.change_schedules:type_name -> raftsched.v1.ChangeSchedulesRequest
+	65,  // 59: raftsched.v1.Send.change_schedules:type_name -> raftsched.v1.ChangeSchedulesRequest
 	33,  // 60: raftsched.v1.SendJobsResponse.outcomes:type_name -> raftsched.v1.CreateOutcome
 	25,  // 61: raftsched.v1.CreateOutcome.created:type_name -> raftsched.v1.CreateJobResponse
 	34,  // 62: raftsched.v1.CreateOutcome.error:type_name -> raftsched.v1.CreateError
-	65,  // 63: raftsched.v1.CreateOutcome.changed_schedules:type_name -> raftsched.v1.ChangeSchedulesResponse
-	81,  // 64: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
+	66,  // 63: raftsched.v1.CreateOutcome.changed_schedules:type_name -> raftsched.v1.ChangeSchedulesResponse
+	82,  // 64: raftsched.v1.CreateError.details:type_name -> google.protobuf.Any
 	38,  // 65: raftsched.v1.GetJobRequest.name:type_name -> raftsched.v1.JobName
 	37,  // 66: raftsched.v1.GetJobRequest.created_by:type_name -> raftsched.v1.CreateRequestId
 	35,  // 67: raftsched.v1.GetJobRequest.read:type_name -> raftsched.v1.ReadOptions
@@ -6634,89 +6695,90 @@ var file_raftsched_v1_job_proto_depIdxs = []int32{
 	35,  // 70: raftsched.v1.ListJobsRequest.read:type_name -> raftsched.v1.ReadOptions
 	12,  // 71: raftsched.v1.ListJobsRequest.order:type_name -> raftsched.v1.JobOrder
 	10,  // 72: raftsched.v1.JobFilter.state:type_name -> raftsched.v1.JobState
-	76,  // 73: raftsched.v1.JobFilter.labels:type_name -> raftsched.v1.JobFilter.LabelsEntry
+	77,  // 73: raftsched.v1.JobFilter.labels:type_name -> raftsched.v1.JobFilter.LabelsEntry
 	11,  // 74: raftsched.v1.JobFilter.last_outcomes:type_name -> raftsched.v1.RunOutcome
-	77,  // 75: raftsched.v1.JobFilter.arguments:type_name -> raftsched.v1.JobFilter.ArgumentsEntry
-	14,  // 76: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
-	41,  // 77: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
-	38,  // 78: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 79: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
-	14,  // 80: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
-	82,  // 81: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
-	38,  // 82: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
-	14,  // 83: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 84: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 85: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 86: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 87: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 88: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
-	79,  // 89: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
-	79,  // 90: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
-	38,  // 91: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 92: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
-	38,  // 93: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
-	14,  // 94: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
-	79,  // 95: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
-	79,  // 96: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
-	61,  // 97: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
-	13,  // 98: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
-	79,  // 99: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
-	79,  // 100: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
-	14,  // 101: raftsched.v1.ScheduleChange.save:type_name -> raftsched.v1.Job
-	80,  // 102: raftsched.v1.ScheduleChange.age:type_name -> google.protobuf.Duration
-	63,  // 103: raftsched.v1.ChangeSchedulesRequest.changes:type_name -> raftsched.v1.ScheduleChange
-	66,  // 104: raftsched.v1.ChangeSchedulesResponse.results:type_name -> raftsched.v1.ScheduleResult
-	79,  // 105: raftsched.v1.ScheduleResult.next_run_time:type_name -> google.protobuf.Timestamp
-	35,  // 106: raftsched.v1.ListSchedulesRequest.read:type_name -> raftsched.v1.ReadOptions
-	14,  // 107: raftsched.v1.ListSchedulesResponse.jobs:type_name -> raftsched.v1.Job
-	14,  // 108: raftsched.v1.TaskSettings.job:type_name -> raftsched.v1.Job
-	69,  // 109: raftsched.v1.RefreshSchedulesRequest.task:type_name -> raftsched.v1.TaskSettings
-	78,  // 110: raftsched.v1.RefreshSchedulesResponse.conflicts:type_name -> raftsched.v1.RefreshSchedulesResponse.ConflictsEntry
-	69,  // 111: raftsched.v1.CheckSchedulesRequest.tasks:type_name -> raftsched.v1.TaskSettings
-	74,  // 112: raftsched.v1.CheckSchedulesResponse.needs:type_name -> raftsched.v1.ScheduleNeeds
-	24,  // 113: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
-	26,  // 114: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
-	28,  // 115: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
-	30,  // 116: raftsched.v1.JobService.SendJobs:input_type -> raftsched.v1.SendJobsRequest
-	36,  // 117: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
-	40,  // 118: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
-	44,  // 119: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
-	46,  // 120: raftsched.v1.JobService.CancelJobsByKey:input_type -> raftsched.v1.CancelJobsByKeyRequest
-	48,  // 121: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
-	50,  // 122: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
-	52,  // 123: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
-	54,  // 124: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
-	56,  // 125: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
-	58,  // 126: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
-	59,  // 127: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
-	64,  // 128: raftsched.v1.JobService.ChangeSchedules:input_type -> raftsched.v1.ChangeSchedulesRequest
-	67,  // 129: raftsched.v1.JobService.ListSchedules:input_type -> raftsched.v1.ListSchedulesRequest
-	70,  // 130: raftsched.v1.JobService.RefreshSchedules:input_type -> raftsched.v1.RefreshSchedulesRequest
-	72,  // 131: raftsched.v1.JobService.CheckSchedules:input_type -> raftsched.v1.CheckSchedulesRequest
-	25,  // 132: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
-	27,  // 133: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
-	29,  // 134: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
-	32,  // 135: raftsched.v1.JobService.SendJobs:output_type -> raftsched.v1.SendJobsResponse
-	39,  // 136: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
-	43,  // 137: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
-	45,  // 138: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
-	47,  // 139: raftsched.v1.JobService.CancelJobsByKey:output_type -> raftsched.v1.CancelJobsByKeyResponse
-	49,  // 140: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
-	51,  // 141: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
-	53,  // 142: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
-	55,  // 143: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
-	57,  // 144: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
-	62,  // 145: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
-	60,  // 146: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
-	65,  // 147: raftsched.v1.JobService.ChangeSchedules:output_type -> raftsched.v1.ChangeSchedulesResponse
-	68,  // 148: raftsched.v1.JobService.ListSchedules:output_type -> raftsched.v1.ListSchedulesResponse
-	71,  // 149: raftsched.v1.JobService.RefreshSchedules:output_type -> raftsched.v1.RefreshSchedulesResponse
-	73,  // 150: raftsched.v1.JobService.CheckSchedules:output_type -> raftsched.v1.CheckSchedulesResponse
-	132, // [132:151] is the sub-list for method output_type
-	113, // [113:132] is the sub-list for method input_type
-	113, // [113:113] is the sub-list for extension type_name
-	113, // [113:113] is the sub-list for extension extendee
-	0,   // [0:113] is the sub-list for field type_name
+	78,  // 75: raftsched.v1.JobFilter.arguments:type_name -> raftsched.v1.JobFilter.ArgumentsEntry
+	43,  // 76: raftsched.v1.JobFilter.command_queues:type_name -> raftsched.v1.QueueNames
+	14,  // 77: raftsched.v1.ListJobsResponse.jobs:type_name -> raftsched.v1.Job
+	41,  // 78: raftsched.v1.ListJobsResponse.progress:type_name -> raftsched.v1.SearchProgress
+	38,  // 79: raftsched.v1.CancelJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 80: raftsched.v1.CancelJobResponse.job:type_name -> raftsched.v1.Job
+	14,  // 81: raftsched.v1.UpdateJobRequest.job:type_name -> raftsched.v1.Job
+	83,  // 82: raftsched.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
+	38,  // 83: raftsched.v1.UpdateJobRequest.job_name:type_name -> raftsched.v1.JobName
+	14,  // 84: raftsched.v1.UpdateJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 85: raftsched.v1.PauseJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 86: raftsched.v1.PauseJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 87: raftsched.v1.ResumeJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 88: raftsched.v1.ResumeJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 89: raftsched.v1.TriggerJobRequest.name:type_name -> raftsched.v1.JobName
+	80,  // 90: raftsched.v1.TriggerJobResponse.scheduled_for:type_name -> google.protobuf.Timestamp
+	80,  // 91: raftsched.v1.RescheduleJobRequest.run_at:type_name -> google.protobuf.Timestamp
+	38,  // 92: raftsched.v1.RescheduleJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 93: raftsched.v1.RescheduleJobResponse.job:type_name -> raftsched.v1.Job
+	38,  // 94: raftsched.v1.DeleteJobRequest.name:type_name -> raftsched.v1.JobName
+	14,  // 95: raftsched.v1.PreviewScheduleRequest.job:type_name -> raftsched.v1.Job
+	80,  // 96: raftsched.v1.PreviewScheduleRequest.after:type_name -> google.protobuf.Timestamp
+	80,  // 97: raftsched.v1.PreviewScheduleResponse.ticks:type_name -> google.protobuf.Timestamp
+	62,  // 98: raftsched.v1.PreviewScheduleResponse.marks:type_name -> raftsched.v1.ScheduleMark
+	13,  // 99: raftsched.v1.ScheduleMark.kind:type_name -> raftsched.v1.ScheduleMarkKind
+	80,  // 100: raftsched.v1.ScheduleMark.time:type_name -> google.protobuf.Timestamp
+	80,  // 101: raftsched.v1.ScheduleMark.tick:type_name -> google.protobuf.Timestamp
+	14,  // 102: raftsched.v1.ScheduleChange.save:type_name -> raftsched.v1.Job
+	81,  // 103: raftsched.v1.ScheduleChange.age:type_name -> google.protobuf.Duration
+	64,  // 104: raftsched.v1.ChangeSchedulesRequest.changes:type_name -> raftsched.v1.ScheduleChange
+	67,  // 105: raftsched.v1.ChangeSchedulesResponse.results:type_name -> raftsched.v1.ScheduleResult
+	80,  // 106: raftsched.v1.ScheduleResult.next_run_time:type_name -> google.protobuf.Timestamp
+	35,  // 107: raftsched.v1.ListSchedulesRequest.read:type_name -> raftsched.v1.ReadOptions
+	14,  // 108: raftsched.v1.ListSchedulesResponse.jobs:type_name -> raftsched.v1.Job
+	14,  // 109: raftsched.v1.TaskSettings.job:type_name -> raftsched.v1.Job
+	70,  // 110: raftsched.v1.RefreshSchedulesRequest.task:type_name -> raftsched.v1.TaskSettings
+	79,  // 111: raftsched.v1.RefreshSchedulesResponse.conflicts:type_name -> raftsched.v1.RefreshSchedulesResponse.ConflictsEntry
+	70,  // 112: raftsched.v1.CheckSchedulesRequest.tasks:type_name -> raftsched.v1.TaskSettings
+	75,  // 113: raftsched.v1.CheckSchedulesResponse.needs:type_name -> raftsched.v1.ScheduleNeeds
+	24,  // 114: raftsched.v1.JobService.CreateJob:input_type -> raftsched.v1.CreateJobRequest
+	26,  // 115: raftsched.v1.JobService.BatchCreateJobs:input_type -> raftsched.v1.BatchCreateJobsRequest
+	28,  // 116: raftsched.v1.JobService.BulkCreateJobs:input_type -> raftsched.v1.BulkCreateJobsRequest
+	30,  // 117: raftsched.v1.JobService.SendJobs:input_type -> raftsched.v1.SendJobsRequest
+	36,  // 118: raftsched.v1.JobService.GetJob:input_type -> raftsched.v1.GetJobRequest
+	40,  // 119: raftsched.v1.JobService.ListJobs:input_type -> raftsched.v1.ListJobsRequest
+	45,  // 120: raftsched.v1.JobService.CancelJob:input_type -> raftsched.v1.CancelJobRequest
+	47,  // 121: raftsched.v1.JobService.CancelJobsByKey:input_type -> raftsched.v1.CancelJobsByKeyRequest
+	49,  // 122: raftsched.v1.JobService.UpdateJob:input_type -> raftsched.v1.UpdateJobRequest
+	51,  // 123: raftsched.v1.JobService.PauseJob:input_type -> raftsched.v1.PauseJobRequest
+	53,  // 124: raftsched.v1.JobService.ResumeJob:input_type -> raftsched.v1.ResumeJobRequest
+	55,  // 125: raftsched.v1.JobService.TriggerJob:input_type -> raftsched.v1.TriggerJobRequest
+	57,  // 126: raftsched.v1.JobService.RescheduleJob:input_type -> raftsched.v1.RescheduleJobRequest
+	59,  // 127: raftsched.v1.JobService.DeleteJob:input_type -> raftsched.v1.DeleteJobRequest
+	60,  // 128: raftsched.v1.JobService.PreviewSchedule:input_type -> raftsched.v1.PreviewScheduleRequest
+	65,  // 129: raftsched.v1.JobService.ChangeSchedules:input_type -> raftsched.v1.ChangeSchedulesRequest
+	68,  // 130: raftsched.v1.JobService.ListSchedules:input_type -> raftsched.v1.ListSchedulesRequest
+	71,  // 131: raftsched.v1.JobService.RefreshSchedules:input_type -> raftsched.v1.RefreshSchedulesRequest
+	73,  // 132: raftsched.v1.JobService.CheckSchedules:input_type -> raftsched.v1.CheckSchedulesRequest
+	25,  // 133: raftsched.v1.JobService.CreateJob:output_type -> raftsched.v1.CreateJobResponse
+	27,  // 134: raftsched.v1.JobService.BatchCreateJobs:output_type -> raftsched.v1.BatchCreateJobsResponse
+	29,  // 135: raftsched.v1.JobService.BulkCreateJobs:output_type -> raftsched.v1.BulkCreateJobsResponse
+	32,  // 136: raftsched.v1.JobService.SendJobs:output_type -> raftsched.v1.SendJobsResponse
+	39,  // 137: raftsched.v1.JobService.GetJob:output_type -> raftsched.v1.GetJobResponse
+	44,  // 138: raftsched.v1.JobService.ListJobs:output_type -> raftsched.v1.ListJobsResponse
+	46,  // 139: raftsched.v1.JobService.CancelJob:output_type -> raftsched.v1.CancelJobResponse
+	48,  // 140: raftsched.v1.JobService.CancelJobsByKey:output_type -> raftsched.v1.CancelJobsByKeyResponse
+	50,  // 141: raftsched.v1.JobService.UpdateJob:output_type -> raftsched.v1.UpdateJobResponse
+	52,  // 142: raftsched.v1.JobService.PauseJob:output_type -> raftsched.v1.PauseJobResponse
+	54,  // 143: raftsched.v1.JobService.ResumeJob:output_type -> raftsched.v1.ResumeJobResponse
+	56,  // 144: raftsched.v1.JobService.TriggerJob:output_type -> raftsched.v1.TriggerJobResponse
+	58,  // 145: raftsched.v1.JobService.RescheduleJob:output_type -> raftsched.v1.RescheduleJobResponse
+	63,  // 146: raftsched.v1.JobService.DeleteJob:output_type -> raftsched.v1.DeleteJobResponse
+	61,  // 147: raftsched.v1.JobService.PreviewSchedule:output_type -> raftsched.v1.PreviewScheduleResponse
+	66,  // 148: raftsched.v1.JobService.ChangeSchedules:output_type -> raftsched.v1.ChangeSchedulesResponse
+	69,  // 149: raftsched.v1.JobService.ListSchedules:output_type -> raftsched.v1.ListSchedulesResponse
+	72,  // 150: raftsched.v1.JobService.RefreshSchedules:output_type -> raftsched.v1.RefreshSchedulesResponse
+	74,  // 151: raftsched.v1.JobService.CheckSchedules:output_type -> raftsched.v1.CheckSchedulesResponse
+	133, // [133:152] is the sub-list for method output_type
+	114, // [114:133] is the sub-list for method input_type
+	114, // [114:114] is the sub-list for extension type_name
+	114, // [114:114] is the sub-list for extension extendee
+	0,   // [0:114] is the sub-list for field type_name
 }
 
 func init() { file_raftsched_v1_job_proto_init() }
@@ -6743,27 +6805,27 @@ func file_raftsched_v1_job_proto_init() {
 		(*GetJobRequest_Name)(nil),
 		(*GetJobRequest_CreatedBy)(nil),
 	}
-	file_raftsched_v1_job_proto_msgTypes[30].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[32].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[34].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[36].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[38].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[40].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[42].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[44].OneofWrappers = []any{}
-	file_raftsched_v1_job_proto_msgTypes[49].OneofWrappers = []any{
+	file_raftsched_v1_job_proto_msgTypes[31].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[33].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[35].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[37].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[39].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[41].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[43].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[45].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[50].OneofWrappers = []any{
 		(*ScheduleChange_Save)(nil),
 		(*ScheduleChange_Remove)(nil),
 		(*ScheduleChange_RemoveAll)(nil),
 	}
-	file_raftsched_v1_job_proto_msgTypes[50].OneofWrappers = []any{}
+	file_raftsched_v1_job_proto_msgTypes[51].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftsched_v1_job_proto_rawDesc), len(file_raftsched_v1_job_proto_rawDesc)),
 			NumEnums:      14,
-			NumMessages:   65,
+			NumMessages:   66,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -80,7 +80,7 @@ class Grant(_message.Message):
     def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[GrantKind, str]] = ..., role: _Optional[_Union[Role, str]] = ..., namespace: _Optional[str] = ..., queues: _Optional[_Iterable[str]] = ..., expire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., note: _Optional[str] = ..., calls_per_s: _Optional[int] = ..., streams: _Optional[int] = ..., create_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., expired: bool = ..., overlap_end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class CreateGrantRequest(_message.Message):
-    __slots__ = ("grant", "expires_in", "token_sha256", "request_id", "replace", "overlap", "reinstate")
+    __slots__ = ("grant", "expires_in", "token_sha256", "request_id", "replace", "overlap", "reinstate", "never_expires")
     GRANT_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_IN_FIELD_NUMBER: _ClassVar[int]
     TOKEN_SHA256_FIELD_NUMBER: _ClassVar[int]
@@ -88,6 +88,7 @@ class CreateGrantRequest(_message.Message):
     REPLACE_FIELD_NUMBER: _ClassVar[int]
     OVERLAP_FIELD_NUMBER: _ClassVar[int]
     REINSTATE_FIELD_NUMBER: _ClassVar[int]
+    NEVER_EXPIRES_FIELD_NUMBER: _ClassVar[int]
     grant: Grant
     expires_in: _duration_pb2.Duration
     token_sha256: str
@@ -95,7 +96,8 @@ class CreateGrantRequest(_message.Message):
     replace: bool
     overlap: _duration_pb2.Duration
     reinstate: bool
-    def __init__(self, grant: _Optional[_Union[Grant, _Mapping]] = ..., expires_in: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., token_sha256: _Optional[str] = ..., request_id: _Optional[str] = ..., replace: bool = ..., overlap: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., reinstate: bool = ...) -> None: ...
+    never_expires: bool
+    def __init__(self, grant: _Optional[_Union[Grant, _Mapping]] = ..., expires_in: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., token_sha256: _Optional[str] = ..., request_id: _Optional[str] = ..., replace: bool = ..., overlap: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., reinstate: bool = ..., never_expires: bool = ...) -> None: ...
 
 class CreateGrantResponse(_message.Message):
     __slots__ = ("grant", "token", "index")

@@ -215,7 +215,7 @@ class Progress(_message.Message):
     def __init__(self, value: _Optional[bytes] = ..., total: _Optional[float] = ..., message: _Optional[str] = ..., attempt: _Optional[int] = ..., report_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class ExecutionFilter(_message.Message):
-    __slots__ = ("namespace", "states", "handler", "labels", "queue", "since", "until", "error_class", "error_contains", "failure_group", "job_id", "job_name", "name_contains", "unresolved", "search_steps", "parent_job_id", "text", "payload_contains", "key", "arguments", "retrying")
+    __slots__ = ("namespace", "states", "handler", "labels", "queue", "since", "until", "error_class", "error_contains", "failure_group", "job_id", "job_name", "name_contains", "unresolved", "search_steps", "parent_job_id", "text", "payload_contains", "key", "arguments", "retrying", "command_queues")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -251,6 +251,7 @@ class ExecutionFilter(_message.Message):
     KEY_FIELD_NUMBER: _ClassVar[int]
     ARGUMENTS_FIELD_NUMBER: _ClassVar[int]
     RETRYING_FIELD_NUMBER: _ClassVar[int]
+    COMMAND_QUEUES_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     states: _containers.RepeatedScalarFieldContainer[ExecutionState]
     handler: str
@@ -272,7 +273,8 @@ class ExecutionFilter(_message.Message):
     key: str
     arguments: _containers.ScalarMap[str, str]
     retrying: bool
-    def __init__(self, namespace: _Optional[str] = ..., states: _Optional[_Iterable[_Union[ExecutionState, str]]] = ..., handler: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., error_class: _Optional[str] = ..., error_contains: _Optional[str] = ..., failure_group: _Optional[str] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., name_contains: _Optional[str] = ..., unresolved: bool = ..., search_steps: bool = ..., parent_job_id: _Optional[int] = ..., text: _Optional[str] = ..., payload_contains: _Optional[str] = ..., key: _Optional[str] = ..., arguments: _Optional[_Mapping[str, str]] = ..., retrying: bool = ...) -> None: ...
+    command_queues: _job_pb2.QueueNames
+    def __init__(self, namespace: _Optional[str] = ..., states: _Optional[_Iterable[_Union[ExecutionState, str]]] = ..., handler: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., since: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., error_class: _Optional[str] = ..., error_contains: _Optional[str] = ..., failure_group: _Optional[str] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., name_contains: _Optional[str] = ..., unresolved: bool = ..., search_steps: bool = ..., parent_job_id: _Optional[int] = ..., text: _Optional[str] = ..., payload_contains: _Optional[str] = ..., key: _Optional[str] = ..., arguments: _Optional[_Mapping[str, str]] = ..., retrying: bool = ..., command_queues: _Optional[_Union[_job_pb2.QueueNames, _Mapping]] = ...) -> None: ...
 
 class Attempt(_message.Message):
     __slots__ = ("number", "worker", "lease_time", "start_time", "end_time", "outcome", "error", "error_class", "token", "output", "error_line")

@@ -71,6 +71,7 @@ COMMENTS = {
     'raftsched.v1.ExecutionFilter.parent_job_id': "Matches the executions of this job's direct children.",
     'raftsched.v1.ExecutionFilter.text': "These four fields are those of JobFilter. The payload is the execution's own, if a trigger gave it one, and otherwise its job's present payload.",
     'raftsched.v1.ExecutionFilter.retrying': 'Matches the executions that have failed, and wait for their retry. Use it instead of `states`.',
+    'raftsched.v1.ExecutionFilter.command_queues': 'See JobFilter.command_queues.',
     'raftsched.v1.ExecutionCause': 'The event that started an execution.',
     'raftsched.v1.Attempt.number': "The attempt's number, from 1. A lost lease and a snooze use no attempt, so the next run has the same number.",
     'raftsched.v1.Attempt.error': 'Up to 1 KiB.',

@@ -634,7 +634,7 @@ class SearchProgress(_message.Message):
     def __init__(self, fraction: _Optional[float] = ...) -> None: ...
 
 class JobFilter(_message.Message):
-    __slots__ = ("namespace", "state", "handler", "labels", "queue", "name_contains", "last_outcomes", "recurring", "search_steps", "parent_job_id", "text", "payload_contains", "key", "arguments", "retrying")
+    __slots__ = ("namespace", "state", "handler", "labels", "queue", "name_contains", "last_outcomes", "recurring", "search_steps", "parent_job_id", "text", "payload_contains", "key", "arguments", "retrying", "command_queues")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -664,6 +664,7 @@ class JobFilter(_message.Message):
     KEY_FIELD_NUMBER: _ClassVar[int]
     ARGUMENTS_FIELD_NUMBER: _ClassVar[int]
     RETRYING_FIELD_NUMBER: _ClassVar[int]
+    COMMAND_QUEUES_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     state: JobState
     handler: str
@@ -679,7 +680,14 @@ class JobFilter(_message.Message):
     key: str
     arguments: _containers.ScalarMap[str, str]
     retrying: bool
-    def __init__(self, namespace: _Optional[str] = ..., state: _Optional[_Union[JobState, str]] = ..., handler: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., name_contains: _Optional[str] = ..., last_outcomes: _Optional[_Iterable[_Union[RunOutcome, str]]] = ..., recurring: bool = ..., search_steps: bool = ..., parent_job_id: _Optional[int] = ..., text: _Optional[str] = ..., payload_contains: _Optional[str] = ..., key: _Optional[str] = ..., arguments: _Optional[_Mapping[str, str]] = ..., retrying: bool = ...) -> None: ...
+    command_queues: QueueNames
+    def __init__(self, namespace: _Optional[str] = ..., state: _Optional[_Union[JobState, str]] = ..., handler: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., name_contains: _Optional[str] = ..., last_outcomes: _Optional[_Iterable[_Union[RunOutcome, str]]] = ..., recurring: bool = ..., search_steps: bool = ..., parent_job_id: _Optional[int] = ..., text: _Optional[str] = ..., payload_contains: _Optional[str] = ..., key: _Optional[str] = ..., arguments: _Optional[_Mapping[str, str]] = ..., retrying: bool = ..., command_queues: _Optional[_Union[QueueNames, _Mapping]] = ...) -> None: ...
+
+class QueueNames(_message.Message):
+    __slots__ = ("names",)
+    NAMES_FIELD_NUMBER: _ClassVar[int]
+    names: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, names: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ListJobsResponse(_message.Message):
     __slots__ = ("jobs", "next_page_token", "index", "progress")
