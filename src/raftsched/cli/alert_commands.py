@@ -43,7 +43,7 @@ _limit_option = click.option(
     "--limit", type=WholeNumber(1), default=100, show_default=True, help="Maximum number of rows."
 )
 _namespace_option = click.option(
-    "--namespace", cls=OneValue, type=NON_EMPTY, default="default", show_default=True, help="Namespace of the rule."
+    "--namespace", cls=OneValue, type=NON_EMPTY, help="Namespace of the rule.  [default: the token's, or default]"
 )
 _any_namespace_option = click.option(
     "--namespace", type=any_namespace, metavar="TEXT", help="Match this namespace.  [default: all]"
@@ -143,7 +143,7 @@ def put_rule(
     failures: int | None,
     reasons: tuple[str, ...],
     channels: tuple[str, ...],
-    namespace: str,
+    namespace: str | None,
 ) -> None:
     """Create or replace a rule.
 
@@ -164,7 +164,7 @@ def put_rule(
       raftsched alert rule put backup silent --job backup --threshold 2h
       raftsched alert rule put skips skipped --label team=billing
     """
-    with connection.client(namespace) as client:
+    with connection.client(namespace or "") as client:
         stored = client.put_alert_rule(
             name,
             AlertKind(kind.upper()),
@@ -201,14 +201,14 @@ def list_rules(connection: Connection, namespace: str | None, limit: int) -> Non
 @click.argument("name", type=NON_EMPTY)
 @_namespace_option
 @connects
-def delete_rule(connection: Connection, name: str, namespace: str) -> None:
+def delete_rule(connection: Connection, name: str, namespace: str | None) -> None:
     """Delete a rule and resolve its open alerts.
 
     \b
     Examples:
       raftsched alert rule delete backup
     """
-    with connection.client(namespace) as client:
+    with connection.client(namespace or "") as client:
         client.delete_alert_rule(name)
     _print_deleted(connection, "rule", name)
 

@@ -19,7 +19,7 @@ from raftsched.cli.connection_options import connection_options
 from raftsched.cli.parsing import input_warnings, scope
 from raftsched.cli.parsing.values import NON_EMPTY
 from raftsched.cli.printing.exit_codes import USAGE, Failure, exit_on_failure
-from raftsched.client import SyncClient
+from raftsched.client import AccessMode, SyncClient
 from raftsched.client.errors import InvalidField
 from raftsched.client.transport import failover, token
 from raftsched.client.transport.addresses import DEFAULT_NODES
@@ -57,9 +57,26 @@ class Connection:
         except InvalidField as error:
             raise Failure(error.message, exit_code=USAGE) from error
 
+    def default_namespace(self) -> str:
+        """Returns the namespace to which the cluster restricts the caller, or else "default".
+
+        An empty namespace in the requests would not do. For other callers, it makes a search cover all namespaces.
+        """
+        with self.client("default") as client:
+            has_credential = len(self.tls) > 1 or token.TokenSource().latest
+            if has_credential and (own := client.who_am_i()).grant and own.mode is AccessMode.ENFORCE:
+                return own.grant.namespace or "default"
+        return "default"
+
     @contextmanager
     def client(self, namespace: str = "") -> Iterator[SyncClient]:
-        """Yields an SDK client. An SDK error or a Failure inside the block prints a message and exits the process."""
+        """Yields an SDK client. An SDK error or a Failure inside the block prints a message and exits the process.
+
+        A command whose --namespace was left out works in `default_namespace`.
+        """
+        context = click.get_current_context(silent=True)
+        if not namespace and context and not context.params.get("namespace", "has no such option"):
+            namespace = self.default_namespace()
         with (
             exit_on_failure(as_json=self.as_json, nodes=self.addresses),
             warnings_shown(as_json=self.as_json),

@@ -44,7 +44,7 @@ _NEXT_STEPS_OF_ALARMS: dict[int, str] = {
     alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING: "Rotate the certificate; node {node} loads it without a restart.",
     alert_pb2.ALERT_KIND_CREDENTIAL_UNUSABLE: "Correct the file; node {node} tries it again without a restart.",
     alert_pb2.ALERT_KIND_GRANT_EXPIRING: (
-        "Revoke it, or rotate it with its present options: raftsched token create {grant} --replace --overlap 1h ..."
+        "Revoke it, or rotate it: raftsched token create {grant} --replace --overlap 1h --role ROLE"
     ),
     alert_pb2.ALERT_KIND_DISK_FILLING: "See when, and which retention would fit: raftsched cluster status",
     alert_pb2.ALERT_KIND_SIZE_BUDGET: "See what takes the space: raftsched cluster status",

@@ -74,7 +74,7 @@ class AccessAdmin:
         """Replaces a grant, sometimes by a lesser one, with an overlap, or with a token that was used before."""
         self._replaced.add(name)
         lesser = access_pb2.ROLE_APPLICATION if len(self._hashes) % 2 else access_pb2.ROLE_VIEWER
-        grant = access_pb2.Grant(name=name, role=self._rng.choice([access_pb2.ROLE_ADMIN, lesser]))
+        grant = access_pb2.Grant(name=name, role=self._rng.choice([access_pb2.ROLE_ADMIN, lesser]), queues=["*"])
         hashed = self._rng.choice(self._hashes) if self._hashes and self._rng.random() < 0.3 else self._new_hash()
         request = access_pb2.CreateGrantRequest(grant=grant, token_sha256=hashed, replace=True)
         if self._rng.random() < 0.5:

@@ -23,20 +23,25 @@ def validated_grant(request: access_pb2.CreateGrantRequest, now_ms: int) -> Gran
     grants.require_known_role(grant.role)
     if grant.kind not in access_pb2.GrantKind.values():
         raise InvalidField("must be TOKEN, CERTIFICATE or PERSON", field="grant.kind")
-    if grant.namespace:
+    if grant.namespace == grants.ANY:
+        grant.namespace = ""
+    elif grant.namespace:
         validate.check_namespace(grant.namespace, "grant.namespace")
     if len(grant.queues) > limits.SESSION_QUEUES_MAX:
         raise InvalidField(f"at most {limits.SESSION_QUEUES_MAX} queues are allowed", field="grant.queues")
     for queue in set(grant.queues) - {grants.ANY}:
         validate.check_queue(queue, "grant.queues")
     if grants.is_cluster_admin(grant) and grant.queues and grants.ANY not in grant.queues:
-        raise InvalidField("cannot restrict an admin of all namespaces, who may create any token", field="grant.queues")
+        message = "cannot restrict an admin of all namespaces, who may create any token; give the queue *"
+        raise InvalidField(message, field="grant.queues")
     validate.check_text(grant.note, grants.NOTE_MAX_LENGTH, "grant.note")
     for field, _ in grant.ListFields():
         if field.name in ("create_time", "expired", "overlap_end_time"):
             raise InvalidField("set by the server only; leave it unset", field=f"grant.{field.name}")
     if request.token_sha256 and not re.fullmatch(r"[0-9a-fA-F]{64}", request.token_sha256):
         raise InvalidField("must be 64 hexadecimal digits", field="token_sha256")
+    if request.never_expires and (request.HasField("expires_in") or grant.HasField("expire_time")):
+        raise InvalidField("contradicts expires_in and grant.expire_time; set only one of them", field="never_expires")
     if request.HasField("expires_in"):
         if grant.HasField("expire_time"):
             raise InvalidField("contradicts grant.expire_time; set only one of them", field="expires_in")

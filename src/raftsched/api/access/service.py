@@ -6,9 +6,10 @@ enforced. `guard.py` does the enforcing.
 
 import copy
 from bisect import bisect_right
+from collections.abc import Callable
 from functools import partial
 
-from raftsched.api.access import required_roles
+from raftsched.api.access import replacements, required_roles
 from raftsched.api.access.grant_checks import check_name, validated_grant
 from raftsched.api.access.guard import Call, Guard, call_of, observe
 from raftsched.api.calls.grpc_types import RpcContext
@@ -20,10 +21,12 @@ from raftsched.inputs import validate
 from raftsched.internal.v1 import command_pb2, grants_pb2
 from raftsched.internal.v1.grants_pb2 import SignIn
 from raftsched.model import grant_changes, grants
-from raftsched.model.errors import InvalidField
+from raftsched.model.errors import InvalidField, OutcomeUnknown, RaftschedError
 from raftsched.node.auth_settings import AuthSettings
-from raftsched.v1 import access_pb2, access_pb2_grpc
+from raftsched.v1 import access_pb2, access_pb2_grpc, job_pb2
 from raftsched.v1.access_pb2 import Grant
+
+_CURRENT = job_pb2.ReadOptions(linearizable=True)
 
 
 class AccessService(access_pb2_grpc.AccessServiceServicer):
@@ -37,27 +40,35 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
     async def CreateGrant(
         self, request: access_pb2.CreateGrantRequest, context: RpcContext
     ) -> access_pb2.CreateGrantResponse:
-        put = grants_pb2.PutGrant(grant=validated_grant(request, self._guard.now_ms()))
-        put.replace, put.reinstate = request.replace, request.reinstate
-        put.overlap_ms = _validated_overlap_ms(request, put.grant)
+        check_name(request.grant.name, "grant.name")
         if request.reinstate and not request.token_sha256:
             raise InvalidField("needs the revoked token; give its token_sha256", field="reinstate")
-        taken = self._gate.core.machine.access.by_name.get(put.grant.name)
-        replaces = taken is not None and (request.replace or grants.has_expired(taken.grant, self._guard.now_ms()))
-        observe(context, partial(self._rehearse, put.grant.name if replaces else "", put.grant))
-        if (own := _namespace_admin(context)) is not None:
-            grant_changes.keep_within(put.grant, own)
-        put.MergeFrom(grants_pb2.PutGrant(sign_in=self._sign_in, namespace_admin=own))
         if not request.reinstate:
             # The request's hash treats `reinstate=false` as unset, as the stored hashes do.
             request.ClearField("reinstate")
-        token = ""
-        if request.token_sha256:
-            put.token_sha256 = bytes.fromhex(request.token_sha256)
-        elif put.grant.kind == access_pb2.GRANT_KIND_TOKEN:
-            token = new_token()
-            put.token_sha256 = grants.token_hash(token)
-        await self._submit(command_pb2.Command(put_grant=put), request, put.grant.name, context)
+        token, own = new_token(), _namespace_admin(context)
+
+        def put_over(taken: grants_pb2.PutGrant | None) -> command_pb2.Command:
+            now_ms, whole = self._guard.now_ms(), request
+            if taken is not None and request.replace and (own is None or own.namespace == taken.grant.namespace):
+                whole = replacements.completed(request, taken, now_ms)
+            grant = validated_grant(whole, now_ms)
+            overlap_ms = _validated_overlap_ms(request, grant)
+            replaces = taken is not None and (request.replace or grants.has_expired(taken.grant, now_ms))
+            observe(context, partial(self._rehearse, grant.name if replaces else "", grant))
+            if own is not None:
+                grant_changes.keep_within(grant, own)
+            put = grants_pb2.PutGrant(grant=grant, sign_in=self._sign_in, namespace_admin=own)
+            put.replace, put.reinstate, put.overlap_ms = request.replace, request.reinstate, overlap_ms
+            if request.token_sha256:
+                put.token_sha256 = bytes.fromhex(request.token_sha256)
+            elif grant.kind == access_pb2.GRANT_KIND_TOKEN:
+                put.token_sha256 = grants.token_hash(token)
+            return command_pb2.Command(put_grant=put)
+
+        put = (await self._change(put_over, request, request.grant.name, context)).put_grant
+        if put.token_sha256 != grants.token_hash(token):
+            token = ""
         stored = self._gate.core.machine.access.by_name.get(put.grant.name)
         if stored is None or stored.token_sha256 != put.token_sha256:
             # This is a retry of a request that was already applied. The stored grant has the hash of the first
@@ -97,7 +108,7 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
             sign_in=self._sign_in,
             namespace_admin=_namespace_admin(context),
         )
-        await self._submit(command_pb2.Command(revoke_grant=revoke), request, request.name, context)
+        await self._change(lambda _: command_pb2.Command(revoke_grant=revoke), request, request.name, context)
         return access_pb2.RevokeGrantResponse(index=self._gate.response_index)
 
     async def WhoAmI(self, request: access_pb2.WhoAmIRequest, context: RpcContext) -> access_pb2.WhoAmIResponse:
@@ -153,6 +164,41 @@ class AccessService(access_pb2_grpc.AccessServiceServicer):
             return ""
         grant_changes.keep_within(narrowed := copy.deepcopy(new), own)
         return "" if narrowed == new else f"With roles enforced, the new grant is limited to what {own.name} may give."
+
+    async def _change(
+        self,
+        build: Callable[[grants_pb2.PutGrant | None], command_pb2.Command],
+        request: access_pb2.CreateGrantRequest | access_pb2.RevokeGrantRequest,
+        name: str,
+        context: RpcContext,
+    ) -> command_pb2.Command:
+        """Submits the command that `build` makes from the name's current grant, and returns it.
+
+        Begins again if another call has changed the name first (replacements.py).
+        """
+        core = self._gate.core
+        await self._gate.wait_readable(_CURRENT, context)
+        while True:
+            with core.store.read() as view:
+                turn = replacements.next_turn(view, name, stored := replacements.stored_grant(view, name))
+            command = build(stored)
+            command.naming.CopyFrom(turn)
+            try:
+                await self._submit(command, request, name, context)
+            except OutcomeUnknown:
+                if not await self._has_lost(turn, context):
+                    raise
+            else:
+                return command
+
+    async def _has_lost(self, turn: command_pb2.Naming, context: RpcContext) -> bool:
+        """Whether a command is known to have lost its turn. Without a quorum, its outcome stays unknown."""
+        try:
+            await self._gate.wait_readable(_CURRENT, context)
+        except RaftschedError:
+            return False
+        with self._gate.core.store.read() as view:
+            return replacements.is_lost(view, turn)
 
     async def _submit(
         self,

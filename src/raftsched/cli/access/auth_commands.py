@@ -13,7 +13,6 @@ from raftsched.cli.access.grant_options import (
     grant_arguments,
     grant_options,
     warn_of_changed_role,
-    warn_of_reset_scope,
 )
 from raftsched.cli.cluster.node_reports import ask_nodes
 from raftsched.cli.cluster.protection import best_assessor, gap_fact
@@ -164,7 +163,7 @@ def open_cluster(connection: Connection) -> None:
 )
 @click.option("--certificate", type=NON_EMPTY, metavar="SUBJECT", help="The subject of a client certificate.")
 @grant_options
-@click.option("--replace", is_flag=True, help="If the name has a role already, replace it.")
+@click.option("--replace", is_flag=True, help="Replace the grant, and keep what the options do not name.")
 @connects
 def grant(connection: Connection, person: str | None, certificate: str | None, replace: bool, **options: Any) -> None:
     """Give a role to a person or a certificate.
@@ -182,11 +181,11 @@ def grant(connection: Connection, person: str | None, certificate: str | None, r
     kind = GrantKind.PERSON if person else GrantKind.CERTIFICATE
     with connection.client() as client:
         before = visible_grants(client) if replace else []
-        given = client.grant_role(kind, person or certificate or "", replace=replace, **grant_arguments(options))
+        arguments = grant_arguments(options, replaces=replace)
+        given = client.grant_role(kind, person or certificate or "", replace=replace, **arguments)
     print_response(connection, given, escape_controls(describe_grant(given)))
     if old := next((one for one in before if one.name == given.name), None):
         warn_of_changed_role(old, given)
-        warn_of_reset_scope(old, given, options)
 
 
 @auth.command("whoami", epilog=EXIT_CODES_HELP)

@@ -3,7 +3,6 @@
 A grant is a role, limited to a namespace and to queues, that is given to a token, a certificate or a person.
 """
 
-import shlex
 from datetime import timedelta
 from typing import Any
 
@@ -13,6 +12,14 @@ from raftsched.cli.option_groups import option_group
 from raftsched.cli.parsing.values import DURATION, NON_EMPTY, Keyword, WholeNumber
 from raftsched.client import Grant, Role
 from raftsched.common.escapes import escape_controls
+
+
+class _Lifetime(click.ParamType):
+    name = "duration"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> timedelta | str:
+        return "never" if value == "never" else timedelta(milliseconds=DURATION.convert(value, param, ctx))
+
 
 COLUMNS = ("name", "kind", "role", "namespace", "queues", "expires", "state", "note")
 grant_options = option_group(
@@ -28,7 +35,7 @@ grant_options = option_group(
         "only_in",
         type=NON_EMPTY,
         metavar="NAME",
-        help="Limit the role to this namespace.  [default: all]",
+        help="Limit the role to this namespace, or give '*'.  [default: all]",
     ),
     click.option(
         "--queue",
@@ -41,10 +48,9 @@ grant_options = option_group(
     ),
     click.option(
         "--expires-in",
-        "life_ms",
-        type=DURATION,
+        type=_Lifetime(),
         metavar="DURATION",
-        help="Time until the grant expires.  [default: never]",
+        help="Time until the grant expires, or never.  [default: never]",
     ),
     click.option("--note", default="", help="Free-text note, shown by `token list`."),
     click.option(
@@ -62,13 +68,15 @@ grant_options = option_group(
 )
 
 
-def grant_arguments(options: dict[str, Any]) -> dict[str, Any]:
+def grant_arguments(options: dict[str, Any], *, replaces: bool) -> dict[str, Any]:
     """Converts the values of `grant_options` to keyword arguments for `create_token` and `grant_role`."""
+    # Only a replacement needs the explicit "*", which the nodes of the previous release refuse.
+    is_default = options["only_in"] is None or (options["only_in"] == "*" and not replaces)
     return {
         "role": Role(options["role"].upper()),
-        "namespace": "" if options["only_in"] in (None, "*") else options["only_in"],
+        "namespace": "" if is_default else options["only_in"],
         "queues": options["queues"],
-        "expires_in": None if options["life_ms"] is None else timedelta(milliseconds=options["life_ms"]),
+        "expires_in": options["expires_in"],
         "note": options["note"],
         "calls_per_s": options["rate"] or 0,
         "streams": options["streams"] or 0,
@@ -107,29 +115,11 @@ def describe_scope(grant: Grant) -> str:
     return f"in {where}, on {queues}"
 
 
-def scope_options(grant: Grant) -> str:
-    """Returns the options that give a new grant the namespace and the queues of `grant`, quoted for a shell."""
-    queues = (word for queue in grant.queues for word in ("--queue", queue))
-    return shlex.join(["--namespace", grant.namespace or "*", *queues])
-
-
 def warn_of_changed_role(old: Grant, new: Grant) -> None:
     """Warns if a replacement has changed the role, which a rotation does only by mistake."""
     if old.role != new.role:
         warning = (
             f"warning: {old.name} had the role {old.role.lower()}, and now has the role {new.role.lower()};"
             f" to keep the earlier role, repeat the command with --role {old.role.lower()}"
-        )
-        click.echo(escape_controls(warning), err=True)
-
-
-def warn_of_reset_scope(old: Grant, new: Grant, options: dict[str, Any]) -> None:
-    """Warns if a replacement has changed the namespace or the queues because their option was omitted."""
-    resets_namespace = options["only_in"] is None and old.namespace != new.namespace
-    resets_queues = not options["queues"] and set(old.queues) != set(new.queues)
-    if resets_namespace or resets_queues:
-        warning = (
-            f"warning: {old.name} had its role {describe_scope(old)}, and now has it {describe_scope(new)};"
-            f" to keep the earlier scope, repeat the command with {scope_options(old)}"
         )
         click.echo(escape_controls(warning), err=True)

@@ -18,18 +18,16 @@ from raftsched.cli.access.grant_options import (
     grant_arguments,
     grant_options,
     grant_row,
-    scope_options,
     warn_of_changed_role,
-    warn_of_reset_scope,
 )
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.node.http_options import read_token
 from raftsched.cli.parsing.values import DURATION, NON_EMPTY, HomePath, WholeNumber
-from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, Failure, exit_on_failure, failure_of
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, Failure, exit_on_failure
 from raftsched.cli.printing.responses import print_list, print_response, table
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.client import Grant, NewToken, SyncClient
-from raftsched.client.errors import InvalidField, Unauthenticated, Unavailable
+from raftsched.client.errors import Unauthenticated, Unavailable
 from raftsched.common.access_tokens import new_token
 from raftsched.common.escapes import escape_controls
 
@@ -52,7 +50,7 @@ def token() -> None:
 @click.option(
     "--replace",
     is_flag=True,
-    help="If NAME is taken, replace that grant and revoke its token. With --from-file, an identical grant is kept.",
+    help="If NAME is taken, replace its token. The grant keeps what the options do not name.",
 )
 @click.option(
     "--overlap",
@@ -82,7 +80,7 @@ def create(
       raftsched token create --role application --namespace shop --queue mail shop
       raftsched token create --role editor --namespace shop --queue mail shop-api
       raftsched token create --role worker --namespace shop --queue mail --expires-in 90d shop-workers
-      raftsched token create --role editor --namespace shop --queue mail --replace --overlap 1h shop-api
+      raftsched token create --role editor --replace --overlap 1h shop-api
     """
     if overlap_ms is not None and not replace:
         raise click.UsageError("--overlap needs --replace")
@@ -92,7 +90,7 @@ def create(
         given = read_token(file) if file else None
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--from-file") from None
-    arguments = grant_arguments(options)
+    arguments = grant_arguments(options, replaces=replace)
     overlap = None if overlap_ms is None else timedelta(milliseconds=overlap_ms)
     # The token is generated here rather than by the node. Otherwise, if the response to --replace were lost, the old
     # token would be revoked and the new one unknown.
@@ -111,11 +109,6 @@ def create(
                 if not replace or given or (grant := _grant_of(connection, secret)) is None:
                     raise
                 created = NewToken(token=secret, grant=grant)
-            except InvalidField as error:
-                failure = failure_of(error)
-                if error.field == "overlap" and old and old.namespace != arguments["namespace"]:
-                    failure.advice = f"to keep the scope of {name}, repeat the command with {scope_options(old)}"
-                raise failure from error
     words = escape_controls(describe_grant(created.grant))
     if given:
         print_response(connection, {"grant": created.grant}, words)
@@ -129,7 +122,6 @@ def create(
     _warn_of_remaining_admins([*filter(is_cluster_admin, before)], name, created.grant)
     if old:
         warn_of_changed_role(old, created.grant)
-        warn_of_reset_scope(old, created.grant, options)
 
 
 def _print_token(connection: Connection, response: object, secret: str) -> None:

@@ -12,6 +12,7 @@ from typing import IO
 
 import click
 
+from raftsched.cli.access.admin_expiry import visible_grants
 from raftsched.cli.connection import Connection, chosen_connection, connects
 from raftsched.cli.host import service
 from raftsched.cli.host.host_file import SECRET, HostFile, read_host_file, replacing
@@ -46,13 +47,11 @@ def host() -> None:
     "--namespace",
     "only_in",
     type=NON_EMPTY,
-    default="default",
-    show_default=True,
     metavar="NAME",
-    help="Namespace of the host's jobs, or '*' for all.",
+    help="Namespace of the host's jobs, or '*' for all.  [default: that of your token, or default]",
 )
 @click.option("--output", type=_PATH, metavar="FILE", help="The file to write.  [default: NAME.host]")
-@click.option("--replace", "rotates", is_flag=True, help="If the host has a token already, give it a new one.")
+@click.option("--replace", "rotates", is_flag=True, help="Give the host a new token, by default with the same scope.")
 @click.option(
     "--overlap",
     "overlap_ms",
@@ -67,7 +66,7 @@ def add(
     connection: Connection,
     name: str,
     shared: tuple[str, ...],
-    only_in: str,
+    only_in: str | None,
     output: Path | None,
     rotates: bool,
     overlap_ms: int | None,
@@ -89,7 +88,7 @@ def add(
         raise click.UsageError("--overlap needs --replace")
     if (certificate is None) != (key is None) or (certificate and not connection.tls):
         raise click.UsageError("--certificate and --key need each other, and a cluster with TLS")
-    queues, namespace = list(dict.fromkeys((name, *shared))), "" if only_in == "*" else only_in
+    queues = list(dict.fromkeys((name, *shared)))
     for queue in queues:
         try:
             check_queue(queue)
@@ -97,6 +96,10 @@ def add(
             raise click.UsageError(f"{queue[:70]!r} cannot be the name of a queue: {error.message}") from None
     path = output or Path(f"{name}.host")
     with connection.client() as client, _explaining_file_errors(path):
+        old = next((one for one in visible_grants(client) if one.name == f"host-{name}"), None) if rotates else None
+        if old and not shared:
+            queues = list(old.queues)
+        namespace = only_in or ((old.namespace or "*") if old else connection.default_namespace())
         tls = _tls_texts(connection.tls[0], certificate, key) if connection.tls else {}
         nodes = _nodes(connection.addresses, [node.address for node in client.status().nodes])
         draft = HostFile(name, queues, nodes, "", **tls)
@@ -148,7 +151,8 @@ def _is_current(connection: Connection, token: str, wanted: HostFile, namespace:
             return False
     if grant is None or grant.expire_time is not None:
         return False
-    return (grant.name, grant.namespace, set(grant.queues)) == (f"host-{wanted.name}", namespace, set(wanted.queues))
+    scope = f"host-{wanted.name}", namespace, set(wanted.queues)
+    return (grant.name, grant.namespace or "*", set(grant.queues)) == scope
 
 
 def _create_token(

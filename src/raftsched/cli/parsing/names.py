@@ -87,7 +87,7 @@ WORKFLOW = IdOrName("workflow", _workflow_names)
 QUEUE = Name("queue", lambda client, text: (one.name for one in client.queues(prefix=text)))
 
 namespace_option = click.option(
-    "--namespace", cls=OneValue, default="", help="Namespace to work in.  [default: default]"
+    "--namespace", cls=OneValue, default="", help="Namespace to work in.  [default: the token's, or default]"
 )
 name_option = click.option(
     "--name", cls=OneValue, type=NON_EMPTY, help="Name of the job, in place of JOB; never treated as an id."

@@ -14,7 +14,7 @@ from click.core import ParameterSource
 
 from raftsched.cli.parsing.input_warnings import warn
 from raftsched.cli.printing.exit_codes import USAGE, Failure
-from raftsched.client import ExecutionNotFound, JobNotFound, PermissionDenied, SyncClient, WorkflowNotFound
+from raftsched.client import ExecutionNotFound, JobNotFound, SyncClient, WorkflowNotFound
 from raftsched.client.messages.filters import ALL_NAMESPACES
 from raftsched.model.errors import InvalidField
 from raftsched.model.id_or_name import Candidates
@@ -96,7 +96,7 @@ def resolve_ids(client: SyncClient, context: click.Context) -> dict[str, Any]:
         if not isinstance(given, int):
             return given
         word = given.word if isinstance(given, Digits) and not by else ""
-        named = _look_up_name(client, kind, word, namespace) if word else None
+        named = _look_up(client, kind, word) if word else None
         # An id must belong to --namespace, so its job is looked up. --depends-on is exempt, since an upstream may be in
         # another namespace, unless the digits are also a name and the lookup must decide between the two.
         is_bound = namespace and (named or parameter != "depends_on")
@@ -127,20 +127,6 @@ def _parameters_with_ids(context: click.Context) -> Iterator[tuple[str, str]]:
         given = context.params.get(name)
         if kind in _LOOK_UP and any(isinstance(one, int) for one in (given if isinstance(given, tuple) else [given])):
             yield name, kind
-
-
-def _look_up_name(client: SyncClient, kind: str, word: str, namespace: str) -> Any:
-    """Looks up `word` as a name, and returns None if there is none.
-
-    Without --namespace, the lookup goes to the namespace "default". PermissionDenied is then ignored, since a caller
-    who has no role there can only mean an id.
-    """
-    try:
-        return _look_up(client, kind, word)
-    except PermissionDenied:
-        if namespace:
-            raise
-        return None
 
 
 def _look_up(client: SyncClient, kind: str, key: int | str) -> Any:

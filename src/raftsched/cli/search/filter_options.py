@@ -65,7 +65,9 @@ def _switch(flag: str, text: str) -> tuple[str, dict[str, Any]]:
 
 
 _SHARED: Options = {
-    "namespace": _option("--namespace", None, "Namespace to work in, or '*' for all.  [default: default]", type=str),
+    "namespace": _option(
+        "--namespace", None, "Namespace to work in, or '*' for all.  [default: the token's, or default]", type=str
+    ),
     "arguments": _option(
         "--arg",
         "NAME=VALUE",

@@ -4,7 +4,7 @@ import hashlib
 import re
 from collections.abc import AsyncIterator, Sequence
 from datetime import timedelta
-from typing import Any
+from typing import Any, Literal
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import InvalidField
@@ -13,6 +13,8 @@ from raftsched.client.types import access
 from raftsched.client.types.access import AccessMode, Grant, GrantKind, Identity, NewToken, Refusal, Role
 from raftsched.common.access_tokens import new_token
 from raftsched.v1 import access_pb2
+
+Lifetime = timedelta | Literal["never"] | None
 
 
 class AccessCalls(ClientPart):
@@ -25,7 +27,7 @@ class AccessCalls(ClientPart):
         *,
         namespace: str = "",
         queues: Sequence[str] = (),
-        expires_in: timedelta | None = None,
+        expires_in: Lifetime = None,
         note: str = "",
         calls_per_s: int = 0,
         streams: int = 0,
@@ -38,16 +40,17 @@ class AccessCalls(ClientPart):
 
         Args:
             name: The token's name in listings and in the audit trail.
-            namespace: Restricts the role to this namespace. Default: all namespaces that the caller has access to.
+            namespace: Restricts the role to this namespace; "*" means all. Default: all that the caller has access to.
             queues: The queues that the token may serve as a worker, or run jobs on; "*" means all. Default: all queues
                 for a viewer, an operator and an admin of all namespaces, and otherwise only "default".
-            expires_in: The token's lifetime. Default: until it is revoked.
+            expires_in: The token's lifetime, or "never". Default: until it is revoked.
             calls_per_s: The maximum number of calls per second at each node. Default: 5,000.
             streams: The maximum number of open streams at each node. Default: 10,000 for a worker, and otherwise 200.
             token: Your own random token text, for example from a secrets manager. Default: a generated token.
-            replace: If the name is taken, replaces that grant in one step, and revokes its token. To replace this
-                client's own token, give `overlap` too, or a `token` that you have saved: otherwise a lost response
-                loses the only valid token.
+            replace: If the name is taken, replaces that grant in one step, and revokes its token. The six arguments
+                from `namespace` to `streams` then default to those of the old grant. To replace this client's own
+                token, give `overlap` too, or a `token` that you have saved: otherwise a lost response loses the only
+                valid token.
             overlap: With `replace`, the name's earlier tokens stay valid for at most this long, with their old role.
             reinstate: Accepts `token` although it has been revoked or replaced.
         """
@@ -79,7 +82,7 @@ class AccessCalls(ClientPart):
         *,
         namespace: str = "",
         queues: Sequence[str] = (),
-        expires_in: timedelta | None = None,
+        expires_in: Lifetime = None,
         note: str = "",
         calls_per_s: int = 0,
         streams: int = 0,
@@ -141,7 +144,7 @@ class AccessCalls(ClientPart):
 
 
 def _request(
-    kind: GrantKind, role: Role, queues: Sequence[str], expires_in: timedelta | None, settings: dict[str, Any]
+    kind: GrantKind, role: Role, queues: Sequence[str], expires_in: Lifetime, settings: dict[str, Any]
 ) -> access_pb2.CreateGrantRequest:
     grant = access_pb2.Grant(
         kind=f"GRANT_KIND_{member_name(GrantKind, kind, 'kind')}", role=f"ROLE_{member_name(Role, role, 'role')}"
@@ -150,6 +153,8 @@ def _request(
     for field, value in settings.items():
         assign(request.grant, field, value)
     extend(request.grant, "queues", queues)
-    if expires_in is not None:
+    if expires_in == "never":
+        request.never_expires = True
+    elif expires_in is not None:
         set_duration(request.expires_in, expires_in, "expires_in")
     return request

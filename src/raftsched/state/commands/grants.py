@@ -80,7 +80,7 @@ def apply_revoke_grant(context: ApplyContext, command: grants_pb2.RevokeGrant) -
     former = grants_pb2.PutGrant(grant=stored.grant)
     former.grant.create_time.FromMilliseconds(context.now_ms)
     _remember_revoked(context, stored.token_sha256, former.SerializeToString(deterministic=True))
-    context.writer.delete(context.tables.meta, _key(command.name))
+    context.writer.delete(context.tables.meta, grant_key(command.name))
     context.access = replace(context.access, by_name=others)
     return Done()
 
@@ -99,7 +99,7 @@ def apply_set_access_mode(context: ApplyContext, command: grants_pb2.SetAccessMo
 def forget_expired(context: ApplyContext, until_ms: int, limit: int) -> int:
     """Deletes up to `limit` grants that had expired by this time, and returns their number."""
     if names := context.access.removable(until_ms)[:limit]:
-        context.writer.delete_many(context.tables.meta, [*map(_key, names)])
+        context.writer.delete_many(context.tables.meta, [*map(grant_key, names)])
         by_name = dict(context.access.by_name)
         for name in names:
             del by_name[name]
@@ -175,11 +175,11 @@ def _remember_revoked(context: ApplyContext, token_sha256: bytes, row: bytes) ->
 
 def _store(context: ApplyContext, stored: grants_pb2.PutGrant) -> None:
     name, row = stored.grant.name, stored.SerializeToString(deterministic=True)
-    context.writer.put(context.tables.meta, _key(name), row)
+    context.writer.put(context.tables.meta, grant_key(name), row)
     by_name = {**context.access.by_name, name: grants_pb2.PutGrant.FromString(row)}
     context.access = replace(context.access, by_name=by_name)
 
 
-def _key(name: str) -> bytes:
+def grant_key(name: str) -> bytes:
     # The name is hashed because it may exceed LMDB's maximum key length.
     return meta_keys.META_GRANT + keys.digest_key((name.encode(),))

@@ -177,21 +177,6 @@ async def test_a_new_token_goes_to_standard_error_if_standard_output_fails(tmp_p
         assert await role_of(teams, errors.decode().split()[-1]) == Role.ADMIN, errors
 
 
-async def test_a_replacement_names_the_omitted_options_that_keep_the_scope(tmp_path: Path) -> None:
-    replace, scope = "token create workers --role worker --replace", "--namespace shop --queue mail --queue shell"
-    async with enforcing(tmp_path) as teams:
-        for given in ("", "--namespace shop", "--queue mail --queue shell"):
-            assert "warning" not in (await run(teams, f"{replace} {scope}")).stderr
-            refused = await run(teams, f"{replace} --overlap 1h")
-            assert (refused.exit_code, scope in refused.stderr) == (2, True)
-            changed = await run(teams, f"{replace} {given}")
-            assert "had its role in the namespace shop, on the queues mail, shell, and now" in changed.stderr
-            assert scope in changed.stderr
-            assert await role_of(teams, changed.stdout.strip()) == Role.WORKER
-        await run(teams, f"auth grant --person ann --role editor {scope}")
-        assert scope in (await run(teams, "auth grant --person ann --role editor --replace")).stderr
-
-
 async def test_a_replacement_warns_if_it_changes_the_role(tmp_path: Path) -> None:
     async with enforcing(tmp_path) as teams:
         for command in ("token create workers --replace", "auth grant --person ann --replace"):
@@ -278,7 +263,7 @@ async def test_a_namespace_admin_replaces_only_its_own_and_sees_a_token_leave(tm
         with pytest.raises(PermissionDenied):
             await ours.create_token("t2", Role.VIEWER, replace=True)
         before = [one.id async for one in ours.audit()]
-        await teams.admin.create_token("t2", Role.WORKER, replace=True)
+        await teams.admin.create_token("t2", Role.WORKER, namespace="*", replace=True)
         assert [one.name async for one in ours.audit() if one.id not in before] == [""]
 
 
