@@ -67,8 +67,6 @@ type Execution struct {
 	hasCleanup atomic.Bool
 	// round counts the flow's earlier rounds.
 	round uint64
-	// isDetailed is LeaseBatch.has_detailed_journals.
-	isDetailed bool
 	// retry is the job's policy within the task's limits, or nil if the node has not sent it.
 	retry *pb.RetryPolicy
 	// looseSend names the task of the run's first loose send (J17). deduplicating counts the functions that Dedup runs.

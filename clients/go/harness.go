@@ -202,7 +202,6 @@ func (h *Harness) nextAttempt(job *pb.Job, logger *slog.Logger) (*Execution, err
 		LastProgress: h.LastProgress,
 		client:       &Client{harness: h, logger: logger, config: Config{tokens: &tokenSource{}}},
 		draining:     h.draining,
-		isDetailed:   true,
 		retry:        proto.CloneOf(withDefault(job.Retry)),
 	}
 	e.retry.MaxAttempts = attempts

@@ -143,12 +143,6 @@ func (c *Client) CancelByKey(ctx context.Context, handler, key string, options .
 		Namespace: create.Job.Namespace, Handler: handler, Key: key, Tenant: create.Job.Tenant, RequestId: create.RequestId,
 	}
 	response, err := pb.NewJobServiceClient(c).CancelJobsByKey(ctx, request)
-	var failure *Error
-	if errors.As(err, &failure) && failure.Reason == ErrInvalidField && failure.Metadata["number"] != "" {
-		// A node of the previous release does not know the field. In its cluster, tenants share the jobs of a key.
-		request.Tenant = ""
-		response, err = pb.NewJobServiceClient(c).CancelJobsByKey(ctx, request)
-	}
 	return response.GetJobIds(), err
 }
 

@@ -142,7 +142,6 @@ func (s *session) onBatch(st *stream, message *pb.LeaseBatch) {
 			draining:     s.drainBegun,
 			hasEntries:   message.JournalEntries[id] > 0,
 			round:        message.Rounds[id],
-			isDetailed:   message.HasDetailedJournals,
 			retry:        kind.Retry,
 		}}
 		if slices.Contains(message.WithCleanups, id) {

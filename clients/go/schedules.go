@@ -213,17 +213,6 @@ func (c *Client) changeSchedules(ctx context.Context, request *pb.ChangeSchedule
 			change.SavedByExecutionId = proto.Uint64(0)
 		}
 	}
-	response, err := pb.NewJobServiceClient(c).ChangeSchedules(ctx, request)
-	var failure *Error
-	if !errors.As(err, &failure) || failure.Reason != ErrInvalidField || !strings.HasSuffix(failure.Field, ".saved_by_execution_id") {
-		return response, err
-	}
-	// A node of the previous release takes an author only with a single date.
-	for _, change := range request.Changes {
-		if change.GetSave().GetRunAt() == nil {
-			change.SavedByExecutionId = nil
-		}
-	}
 	return pb.NewJobServiceClient(c).ChangeSchedules(ctx, request)
 }
 

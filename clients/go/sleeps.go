@@ -66,9 +66,7 @@ func (e *Execution) sleep(ctx context.Context, duration time.Duration, sleep *pb
 		}
 		if !isSettled(c.entry) {
 			request := e.sleepRequest(sleepSignal, duration)
-			if e.isDetailed {
-				request.Sleep = sleep
-			}
+			request.Sleep = sleep
 			if _, err := c.checkWait(ctx, request); err != nil {
 				return err
 			}

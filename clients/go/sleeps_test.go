@@ -85,7 +85,4 @@ func TestASleepDoesNotTakeAnothersEntry(t *testing.T) {
 		equal(t, d.attempt(ctx, days), ErrSuspended)
 		equal(t, errors.Is(d.resume(ctx, c.changed), c.want), true)
 	}
-	d.lacksPolicy = true
-	equal(t, d.attempt(ctx, days), ErrSuspended)
-	equal(t, d.attempt(ctx, func() error { return d.SleepUntil(ctx, time.Now(), SleepName("trial")) }), nil)
 }

@@ -34,7 +34,7 @@ type unsentClaim struct {
 // sendUnsentClaim when the try has ended.
 func (c *call) claim() (*pb.ClaimResponse, error) {
 	e, step := c.e, c.stepCall()
-	step.UsesOwnKey = e.isDetailed
+	step.UsesOwnKey = true
 	request := &pb.ClaimRequest{
 		Namespace: e.Namespace, Key: c.stepKey(), Token: e.Token, ExecutionId: e.ID, KeepWhileUnfinished: true, Step: step,
 	}

@@ -17,7 +17,7 @@ const longPause, idleTime = 30 * time.Second, time.Second
 // These errors lead from one try of a step to its loop of tries. No handler gets them.
 var (
 	errPaused     = errors.New("the try's failure is recorded with a pause")
-	errUnrecorded = errors.New("the step pauses in place, and its next try has the same entry")
+	errUnrecorded = errors.New("the step snoozes in place, and its next try has the same entry")
 )
 
 // errAbandoned goes to a goroutine that has outlived its handler. No step records it, so the step stays open (J14).
@@ -125,15 +125,11 @@ func (c *call) failTry(ctx context.Context, t *tries, err error, panicked, isSpa
 	e.client.logger.Warn("a try of a step has failed", "handler", e.Handler, "job", e.JobID, "step", c.id.name,
 		"try", t.failed+1, "pause", pause, "error", failure.Error)
 	// From here on, no call can make this entry concurrent if a sleep follows it.
-	sleeps := c.beginPause(ctx)
+	c.beginPause(ctx)
 	pauseMs, step := pause.Milliseconds(), c.stepCall()
 	step.Error = recordError(err, errorDetails{Panicked: panicked, PauseMs: &pauseMs, Spared: isSpared}, tokens)
-	step.IsRetried = e.isDetailed
+	step.IsRetried = true
 	t.notePause(rebuildError(c.id.name, step.Error), 0)
-	if !sleeps && !e.isDetailed {
-		// The readers of a journal without details expect a sleep after each recorded try.
-		return errUnrecorded
-	}
 	return cmp.Or(c.complete(nil, step), errPaused)
 }
 
@@ -183,7 +179,7 @@ func (c *call) awaitNextTry(ctx context.Context, t *tries) error {
 			return c.end(err)
 		}
 	default:
-		if err := c.pauseInPlace(ctx, t, c.e.isDetailed); err != nil {
+		if err := c.pauseInPlace(ctx, t, true); err != nil {
 			return err
 		}
 	}

@@ -181,19 +181,6 @@ func TestAStepPausesInPlaceIfTheExecutionCannotSleep(t *testing.T) {
 	}
 }
 
-func TestAJournalWithoutDetailsGetsNoTryThatPausesInPlace(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		d, began := &deployments{lacksPolicy: true}, time.Now()
-		card := failing(io.EOF, io.EOF, errDeclined)
-		err := d.attempt(t.Context(), func() error {
-			return d.beside(func() error { return d.retry("card", card, Retry(3, time.Hour)) })
-		})
-		equal(t, []any{errors.Is(err, errDeclined), time.Since(began)}, []any{true, 2 * time.Hour})
-		last := d.Journal()[len(d.Journal())-1]
-		equal(t, []any{last.Name, last.Repeat, last.Error.Message}, []any{"card", uint32(0), errDeclined.Error()})
-	})
-}
-
 func TestADrainOrAStopEndsAPauseInPlace(t *testing.T) {
 	for _, c := range []struct {
 		drains bool

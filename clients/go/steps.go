@@ -178,9 +178,8 @@ func (c *call) noteStepError(err error) {
 // completeLast stores the outcome that the handler will get.
 func (c *call) completeLast(result []byte, failure *pb.StepError) error {
 	order, step := c.takeNewTurn(), c.stepCall()
-	if step.Error, step.Concurrent = failure, order > 0; c.e.isDetailed {
-		step.EndOrder, step.ClaimsNext = order, failure == nil && order == 0
-	}
+	step.Error, step.Concurrent = failure, order > 0
+	step.EndOrder, step.ClaimsNext = order, failure == nil && order == 0
 	return c.complete(result, step)
 }
 

@@ -28,7 +28,7 @@ func (s *script) do(name string, err error) error { return s.step(name, func() e
 type deployments struct {
 	Harness
 	script
-	// lacksPolicy stands for a node that sends no retry policy with its leases, and has no detailed journals.
+	// lacksPolicy stands for a node that sends no retry policy with its leases.
 	lacksPolicy bool
 	log         strings.Builder
 }
@@ -37,7 +37,7 @@ func (d *deployments) attempt(ctx context.Context, code func() error) error {
 	d.Worker = &Worker{Logger: slog.New(slog.NewTextHandler(&d.log, nil))}
 	Handle(d.Worker, sample.name, func(_ context.Context, e *Execution, _ string) (string, error) {
 		if d.Execution = e; d.lacksPolicy {
-			e.retry, e.isDetailed = nil, false
+			e.retry = nil
 		}
 		return "", code()
 	})

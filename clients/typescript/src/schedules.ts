@@ -143,19 +143,11 @@ async function send(
 ): Promise<ChangeSchedulesResponse> {
   if (executionId !== undefined) checkType("executionId", executionId, "a bigint");
   const ofDates = executionId ?? (hasWorker ? undefined : 0n);
-  const call = (ofOthers?: bigint) => {
-    const changes = request.changes.map((one) => {
-      const isDate = one.action?.case === "save" && one.action.value?.schedule?.case === "runAt";
-      return { ...one, savedByExecutionId: isDate ? ofDates : ofOthers };
-    });
-    return client.call(JobService.method.changeSchedules, { ...request, changes }, options);
-  };
-  return await call(executionId).catch((error) => {
-    const isInvalid = error instanceof RaftschedError && error.reason === "INVALID_FIELD";
-    if (!(isInvalid && error.field?.endsWith(".saved_by_execution_id"))) throw error;
-    // A node of the previous release takes an author only with a single date.
-    return call();
+  const changes = request.changes.map((one) => {
+    const isDate = one.action?.case === "save" && one.action.value?.schedule?.case === "runAt";
+    return { ...one, savedByExecutionId: isDate ? ofDates : executionId };
   });
+  return await client.call(JobService.method.changeSchedules, { ...request, changes }, options);
 }
 
 /** Throws the error. In its field, `place(at)` replaces "changes[at]". */

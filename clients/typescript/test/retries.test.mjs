@@ -24,14 +24,13 @@ function failing(...errors) {
 const down = (times) => failing(...Array.from({ length: times }, (_, at) => new RangeError(`down ${at + 1}`)));
 
 /** Runs a handler with pauses that take time, and returns its result or the report of its failure. */
-async function report(code, { journal = [], job, claimed = () => ({}), isDetailed = true, ...signals } = {}) {
+async function report(code, { journal = [], job, claimed = () => ({}), ...signals } = {}) {
   const { signal = new AbortController().signal, draining = new AbortController().signal } = signals;
   const cluster = testCluster({ keys: new Map(), journal }, false);
   const flow = new Flow({
     execution: { id: 1n, jobId: 1n, token: 1n, runIdempotencyKey: "1@0", job: { ...job }, signal, draining },
     cluster: { ...cluster, claim: async (request) => ({ ...(await cluster.claim(request)), ...claimed() }) },
     hasEntries: journal.length > 0,
-    hasDetailedJournals: isDetailed,
     log: assert.fail,
     onRetry() {},
   });
@@ -312,20 +311,6 @@ test("concurrent and at-most-once steps pause in place, and record every try", a
       ["down 1", "down 2", "down 3"],
     );
   }
-});
-
-test("a journal without details gets no try that pauses in place", async () => {
-  const journal = [];
-  const work = down(9);
-  const card = (x) => x.step("a", work, { maxAttempts: 3, initialBackoffMs: 1 }).catch(({ message }) => message);
-  const code = (x) => Promise.all([card(x), x.step("b", () => "ok")]);
-  for (const _ of ["first run", "later run"]) {
-    assert.deepEqual(
-      await report((x) => code(x).finally(() => x.step("c", () => {})), { journal, isDetailed: false }),
-      ["down 3", "ok"],
-    );
-  }
-  assert.deepEqual([work.tries, journal.map(({ name }) => name)], [3, ["a", "b", "c"]]);
 });
 
 test("a step that pauses in place waits out a snooze, which uses no try", async () => {

@@ -48,17 +48,13 @@ test("the pages of a removal share one request id", async () => {
   assert.deepEqual([requests[1].requestId, requests[1].changes[0].pageToken], [requests[0].requestId, "t"]);
 });
 
-test("a change names its run, unless the node takes that only with a date", async () => {
-  const field = "changes[1].saved_by_execution_id";
-  const refusal = Object.assign(new RaftschedError(3, "INVALID_FIELD", "no"), { field });
-  const [client, requests] = scripted(({ changes }, calls) =>
-    calls > 1 ? { results: changes } : Promise.reject(refusal),
-  );
+test("a change names its run", async () => {
+  const [client, requests] = scripted(({ changes }) => ({ results: changes }));
   const both = [{ runAt: new Date() }, { cron: "@daily" }].map((timing) => ({ name: "a", payload: {}, ...timing }));
   await client.scheduleMany(remind, both, { executionId: 7n });
   await client.scheduleMany(remind, both);
   const authors = requests.map(({ changes }) => changes.map((one) => one.savedByExecutionId).join());
-  assert.deepEqual(authors, ["7,7", "7,", "0,"]);
+  assert.deepEqual(authors, ["7,7", "0,"]);
 });
 
 test("a handler's client names its run", async () => {

@@ -166,7 +166,7 @@ class Context:
         A step's key is the same for all its tries, runs and replays, until a replay forgets the step's result. Beside
         concurrent steps, reading it in a thread without the handler's context variables fails the run permanently.
         """
-        if self.family is not None and current_execution.get() is not self and self._block.batch.has_detailed_journals:
+        if self.family is not None and current_execution.get() is not self:
             key = self.family.run.key_for_bare_thread()
         else:
             key = step_key.get()

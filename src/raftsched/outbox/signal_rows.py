@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from google.protobuf.message import DecodeError
 
 from raftsched.client.calls.create_together import ScopedKey
-from raftsched.client.errors import InvalidField, NodeTooOld
+from raftsched.client.errors import InvalidField
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.internal.stored_jobs import stored_message
 from raftsched.client.messages.fields import checked_request_id
@@ -65,16 +65,11 @@ class Addressed(NamedTuple):
         if not is_signal(self.row):
             await deliver_cancel(CancelById(self.row.handler, self.request.id), client)
             return
-        rpc, request = ClientRpc(client), child_pb2.SignalJobRequest()
+        request = child_pb2.SignalJobRequest()
         request.CopyFrom(self.request)
         request.ClearField("execution_id")
         request.request_id, request.distinct = self.row.request_id, True
-        try:
-            await rpc.mutate(lambda stubs: stubs.children.SignalJob, request)
-        except NodeTooOld:
-            # No flow of that cluster can continue as new, so an equal value is only a repeat.
-            request.distinct = False
-            await rpc.signal(request, self.row.request_id)
+        await ClientRpc(client).mutate(lambda stubs: stubs.children.SignalJob, request)
 
     def pinned_to(self, job_id: int, digest: str) -> bytes:
         """Returns the pinned row's `job`. A `digest` leaves the choice open. Protobuf merges appended fields."""

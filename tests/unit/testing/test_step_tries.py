@@ -11,8 +11,6 @@ import pytest
 
 from raftsched.client import Context, PermanentError, RetryPolicy, Snooze, Worker, current_context
 from raftsched.client.flows import ordering, sleeps
-from raftsched.dispatch.lease_features import ENCODED_FEATURES
-from raftsched.model import levels
 from raftsched.testing import LocalCluster
 from tests.unit.testing.timed_flows import DAY, THRICE, Service, finish
 
@@ -23,15 +21,6 @@ PATIENT = RetryPolicy(initial_backoff=DAY)
 def real_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     """Makes a pause in place take its time, which a simulated clock otherwise skips."""
     monkeypatch.setattr(sleeps, "is_clock_simulated", lambda: False)
-
-
-@pytest.fixture(params=[True, False], ids=["detailed", "plain"])
-def is_detailed(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> bool:
-    """Whether the leases announce detailed journals."""
-    if not request.param:
-        for level in ENCODED_FEATURES:
-            monkeypatch.setitem(ENCODED_FEATURES, level, ENCODED_FEATURES[levels.DETAILED_JOURNALS - 1])
-    return bool(request.param)
 
 
 def test_the_handler_never_sees_an_error_that_the_jobs_policy_outlasts(cluster: LocalCluster) -> None:
@@ -97,7 +86,7 @@ def test_tries_that_pause_in_place_are_counted_across_runs(cluster: LocalCluster
     assert (finish(cluster, flow, retry=THRICE).state, len(hotel.calls_s)) == ("DEAD_LETTER", 4)
 
 
-def test_only_a_detailed_journal_gets_the_tries_that_pause_in_place(cluster: LocalCluster, is_detailed: bool) -> None:
+def test_the_journal_gets_the_tries_that_pause_in_place(cluster: LocalCluster) -> None:
     hotel = Service(cluster, *(OSError() for _ in range(9)))
 
     async def flow(ctx: Context) -> None:
@@ -105,12 +94,12 @@ def test_only_a_detailed_journal_gets_the_tries_that_pause_in_place(cluster: Loc
 
     run = finish(cluster, flow, retry=THRICE)
     entries = [entry.name for entry in cluster.client.journal(run.id)]
-    assert (run.state, len(hotel.calls_s), entries.count("hotel")) == ("DEAD_LETTER", 3, 3 if is_detailed else 1)
+    assert (run.state, len(hotel.calls_s), entries.count("hotel")) == ("DEAD_LETTER", 3, 3)
 
 
 @pytest.mark.usefixtures("real_pauses")
 @pytest.mark.parametrize("moment", ["pause", "snooze", "try fails", "try succeeds"])
-def test_no_try_overtakes_a_compensation(cluster: LocalCluster, moment: str, is_detailed: bool) -> None:
+def test_no_try_overtakes_a_compensation(cluster: LocalCluster, moment: str) -> None:
     effects, outcomes = [], []
 
     async def flow(ctx: Context) -> None:
@@ -135,12 +124,10 @@ def test_no_try_overtakes_a_compensation(cluster: LocalCluster, moment: str, is_
             is_caught.set()
             await ctx.astep("cancel", effects.append, "cancel")
         outcomes.extend(type(one).__name__ for one in await asyncio.gather(booking, return_exceptions=True))
-        if is_detailed:
-            # Otherwise a later run orders the steps by their end times, which the simulated clock makes equal.
-            await ctx.asleep(1)
+        await ctx.asleep(1)
 
     assert (finish(cluster, flow, retry=PATIENT).state, effects) == ("SUCCEEDED", ["hotel", "cancel"])
-    assert outcomes == [{"snooze": "StepFailed", "try succeeds": "NoneType"}.get(moment, "OSError")] * (1 + is_detailed)
+    assert outcomes == [{"snooze": "StepFailed", "try succeeds": "NoneType"}.get(moment, "OSError")] * 2
 
 
 @pytest.mark.usefixtures("real_pauses")

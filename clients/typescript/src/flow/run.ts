@@ -51,8 +51,6 @@ export interface RunSettings {
   readonly cluster: Cluster;
   /** Whether earlier runs have written to the journal. */
   readonly hasEntries: boolean;
-  /** Whether the cluster understands the keys, tries and order of steps, and the names of sleeps. */
-  readonly hasDetailedJournals: boolean;
   /** Set in a handler's test, where a step's pause takes no time. */
   readonly skipsPauses?: boolean;
   log(text: string): void;

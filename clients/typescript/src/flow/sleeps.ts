@@ -86,7 +86,7 @@ export async function sleep(
     repeat,
     timeout,
     strict: true,
-    sleep: run.settings.hasDetailedJournals ? own : undefined,
+    sleep: own,
   };
   const { outcome, entry } = await run.call(ChildService.method.checkWait, request);
   if (outcome === WaitOutcome.SUSPEND) throw run.end(new Suspended());

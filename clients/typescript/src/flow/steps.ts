@@ -333,7 +333,7 @@ export class Steps {
       const problem = `the step "${step.name}" could overtake a compensation, because its Promise.all is not awaited`;
       throw run.end(new PermanentError(`${problem}: await Promise.allSettled before the handler's next call`));
     }
-    if (step.pauseMs !== undefined) await this.#pauseInPlace(step, step.pauseMs, run.settings.hasDetailedJournals);
+    if (step.pauseMs !== undefined) await this.#pauseInPlace(step, step.pauseMs, true);
     step.pauseMs = undefined;
     if (signal.aborted) throw run.end(signal.reason);
     // The handler has ended while the sleep before this try was being checked.
@@ -406,8 +406,6 @@ export class Steps {
     step.lastError = storeError(thrown, { pauseMs, isSpared }, step.errors);
     const isInPlace = this.#pausesInPlace(step);
     if (isInPlace) step.pauseMs = pauseMs;
-    // The readers of a journal without details expect a sleep after each recorded try.
-    if (isInPlace && !settings.hasDetailedJournals) return "retried";
     const recording = this.#complete(step, { error: step.lastError, isRetried: true });
     await (isInPlace ? recording : this.#sleeping.add(recording.then(() => this.#sleep(step, pauseMs))));
     step.repeat++;
@@ -439,8 +437,8 @@ export class Steps {
   }
 
   async #claim(step: Step, entry?: JournalEntry): ReturnType<Cluster["claim"]> {
-    const { cluster, execution, hasDetailedJournals } = this.run.settings;
-    const call = this.#requestOf(step, { usesOwnKey: hasDetailedJournals });
+    const { cluster, execution } = this.run.settings;
+    const call = this.#requestOf(step, { usesOwnKey: true });
     const { unclaimed } = this.run;
     const send = () =>
       cluster.claim({ ...call, executionId: execution.id, keepWhileUnfinished: true }, execution.signal);
@@ -464,9 +462,9 @@ export class Steps {
   }
 
   /** A step is completed even if the handler was stopped, so that its work is not repeated. */
-  async #complete(step: Step, { result, error, resultLost, ...details }: Completion): Promise<void> {
-    const { cluster, hasDetailedJournals, onAttemptsReset } = this.run.settings;
-    const fields = { error, resultLost, isUnclaimed: step.isUnclaimed, ...(hasDetailedJournals && details) };
+  async #complete(step: Step, { result, ...outcome }: Completion): Promise<void> {
+    const { cluster, onAttemptsReset } = this.run.settings;
+    const fields = { ...outcome, isUnclaimed: step.isUnclaimed };
     if (step.isUnclaimed) this.run.unclaimed.end();
     try {
       const { stepKeySeed } = await cluster.complete({ ...this.#requestOf(step, fields), result });
@@ -474,7 +472,7 @@ export class Steps {
     } catch (refusal) {
       throw this.run.end(refusal);
     }
-    if (!error) onAttemptsReset?.();
+    if (!outcome.error) onAttemptsReset?.();
   }
 
   #requestOf({ name, repeat, overlap }: Step, fields: object) {

@@ -41,7 +41,6 @@ export class Batch {
     | "rounds"
     | "withCleanups"
     | "allowsLargeSteps"
-    | "hasDetailedJournals"
   >;
   readonly upstreams: ReadonlyMap<bigint, Upstreams>;
   readonly #hasAnyEntries: boolean;

@@ -94,7 +94,6 @@ export class Attempt implements AttemptState {
       execution: { id, jobId, token, runIdempotencyKey, job, draining, signal: this.cancelled },
       cluster: backend,
       hasEntries: this.hasEntries,
-      hasDetailedJournals: this.#header.hasDetailedJournals,
       log: (text) => handlers.log("warn", text),
       onCall: () => handlers.flows.add(this.execution.job.handler),
       onAttemptsReset: () => this.states.resetAttempts(this.index),

@@ -163,7 +163,6 @@ function runOf(
     cluster: backend,
     skipsPauses: true,
     hasEntries: !!options.journal?.length,
-    hasDetailedJournals: true,
     log,
     onRetry: (text, { errorClass }) =>
       log(

@@ -19,7 +19,6 @@ from raftsched.client import (
     JobNotFound,
     JournalEntryType,
     JournalOutcome,
-    NodeTooOld,
     NotDeadLetter,
     RaftschedError,
     ReplayPreview,
@@ -59,8 +58,8 @@ def warn(client: SyncClient, execution_ids: Sequence[int], choice: Choice) -> No
     for number in execution_ids:
         try:
             preview = _preview(client, number, choice)
-        except (ExecutionNotFound, NotDeadLetter, NodeTooOld):
-            # The replay reports that itself, returns the id of the earlier replay, or forgets no signal.
+        except (ExecutionNotFound, NotDeadLetter):
+            # The replay reports that itself, or returns the id of the earlier replay.
             continue
         if not preview.is_refused and (preview.warning or preview.forgotten_signals or preview.outdated_signals):
             click.echo(_text(number, preview, afresh=choice.afresh, is_replayed=True), err=True)

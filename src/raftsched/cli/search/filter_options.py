@@ -35,8 +35,6 @@ Options = dict[str, tuple[str, dict[str, Any]]]
 ARGUMENT_ADVICE = (
     "--arg needs the whole path, such as order.id, or a position, such as 0; --text finds a value anywhere"
 )
-# A node of the previous release does not add these states itself, and would list no dead letter as failed.
-_IMPLIED_STATES = {"running": ("leased",), "failed": ("dead_letter",)}
 _STATES_HELP = "repeat for several. Running includes leased, and failed includes dead_letter."
 
 
@@ -184,7 +182,7 @@ def _value(name: str, value: Any, zone: ZoneInfo | None) -> Any:
         case "state" if isinstance(value, str):
             return JobState(value.upper())
         case "state" | "last_outcome":
-            return [ExecutionState(state.upper()) for word in value for state in (word, *_IMPLIED_STATES.get(word, ()))]
+            return [ExecutionState(word.upper()) for word in value]
     return value
 
 

@@ -66,7 +66,7 @@ class Family:
             stopped=stopped,
             awaits_cleanup=awaits_cleanup,
         )
-        self._sleeps = sleeps.Sleeps(run, has_detailed_journals=block.batch.has_detailed_journals)
+        self._sleeps = sleeps.Sleeps(run)
         self._namespace = self.steps.namespace
         self._uploads = itertools.count(1)
         # The spawns by number, and the highest number. They change under `run.lock`.

@@ -9,7 +9,6 @@ from raftsched.client.calls.part import Change, ClientPart
 from raftsched.client.messages import convert
 from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.fields import build, set_time, within
-from raftsched.client.messages.key_cancels import send_cancel_by_key
 from raftsched.client.messages.names import change_job, key_fields
 from raftsched.client.messages.payloads import encode_payload
 from raftsched.client.messages.updates import job_changes, send_update
@@ -66,7 +65,7 @@ class JobCalls(ClientPart):
             tenant=tenant,
             request_id=self._request_id(request_id),
         )
-        return await send_cancel_by_key(partial(self._mutate, lambda stubs: stubs.jobs.CancelJobsByKey), request)
+        return tuple((await self._mutate(lambda stubs: stubs.jobs.CancelJobsByKey, request)).job_ids)
 
     async def pause(self, job_id: int | str, note: str = "", *, request_id: str | None = None) -> Job:
         """Stops the job from firing until it is resumed. Executions in progress continue.

@@ -31,7 +31,7 @@ async def change_schedules(
         lookup = job_pb2.GetJobRequest(name=name, read=client._read(linearizable=True))
         return (await client._call(lambda stubs: stubs.jobs.GetJob, lookup)).job
 
-    send = partial(_change, client)
+    send = partial(_send, client)
     try:
         return await send(request)
     except IdempotencyConflict as conflict:
@@ -46,19 +46,6 @@ def _stored_source(change: job_pb2.ScheduleChange) -> RetrySource:
     """A stored change does not say where its policy comes from. Any that `using` has not given may be a default."""
     is_given = "retry" in change.own_settings and change.save.HasField("retry")
     return "own" if is_given or not change.HasField("save") else "usual"
-
-
-async def _change(client: ClientPart, request: job_pb2.ChangeSchedulesRequest) -> Sequence[job_pb2.ScheduleResult]:
-    try:
-        return await _send(client, request)
-    except InvalidField as error:
-        if not error.field.endswith(".saved_by_execution_id"):
-            raise
-    # A node of the previous release takes an author only with a single date.
-    for change in request.changes:
-        if not change.save.HasField("run_at"):
-            change.ClearField("saved_by_execution_id")
-    return await _send(client, request)
 
 
 async def _send(client: ClientPart, request: job_pb2.ChangeSchedulesRequest) -> Sequence[job_pb2.ScheduleResult]:

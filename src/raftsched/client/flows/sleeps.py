@@ -57,9 +57,8 @@ def pause_after(failed: Identity) -> Identity:
 class Sleeps:
     """The handler's own sleeps in one run."""
 
-    def __init__(self, run: Run, *, has_detailed_journals: bool) -> None:
+    def __init__(self, run: Run) -> None:
         self._run = run
-        self._has_detailed_journals = has_detailed_journals
         self._repeat = 0
         # The entry of the previous sleep, if that is unnamed, and had another duration in an earlier run.
         self._changed: child_pb2.JournalEntry | None = None
@@ -78,7 +77,7 @@ class Sleeps:
             self._compare(call, sleep)
             if await run.look_up(calls, call) is None:
                 ask = partial(run.ask, calls)
-                if not await _is_over(run, call, length, ask, sleep if self._has_detailed_journals else None):
+                if not await _is_over(run, call, length, ask, sleep):
                     await timeouts.refuse_suspension(run, calls, call)
                     run.suspend("sleeps")
             self._repeat += 1

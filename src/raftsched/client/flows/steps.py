@@ -83,7 +83,7 @@ class Steps:
         self.idle_watch = IdleWatch(run)
         self.unclaimed = UnclaimedSteps(run, idempotency_key)
         # In a handler's process, nothing would claim a step that takes long.
-        self.may_skip_claims = block.batch.has_detailed_journals and isinstance(run.calls, HandlerCalls)
+        self.may_skip_claims = isinstance(run.calls, HandlerCalls)
         # By name, the number of this run's calls whose errors are in the journal.
         self.repeats: Counter[str] = Counter()
         # For a test cluster: the first error that the job's policy has kept from the handler.
@@ -199,10 +199,7 @@ class _Step:
                 if isinstance(outcome, bytes):
                     await self._await_turn()
                     return self._unless_cancelled(outcome)
-                has_entry = self._records_tries
                 await self._pause(outcome, is_in_place=not self._operation.is_pausing)
-                if not has_entry:
-                    continue
             elif (pause_ms := stored_pause_ms(entry.error)) is not None:
                 await self._resume_pause(entry, pause_ms)
             elif not self._run.is_left_behind(entry):
@@ -272,7 +269,7 @@ class _Step:
         if self._steps.block.draining and not (self._steps.must_stay or self._is_giving_up):
             await self._hand_over()
         self._operation.has_begun = self._steps.idle_watch.has_claimed = True
-        fields = self._fields(uses_own_key=self._steps.block.batch.has_detailed_journals)
+        fields = self._fields(uses_own_key=True)
         with checking():
             request = build(dedup_pb2.ClaimRequest, **fields, **run.lease, keep_while_unfinished=True)
         self._is_unclaimed = await self._may_skip_claim()
@@ -359,11 +356,6 @@ class _Step:
         return not (self._steps.must_stay or self._is_in_timeout)
 
     @property
-    def _records_tries(self) -> bool:
-        """False for a pause in place in a journal without details, whose readers expect a sleep after a try (J14)."""
-        return self._operation.is_pausing or self._steps.block.batch.has_detailed_journals
-
-    @property
     def _is_giving_up(self) -> bool:
         """Whether the function must not be called again, so that the next entry only records the step's end."""
         return self._cancellation is not None or (self._operation.gives_up and self._last_error is not None)
@@ -405,8 +397,7 @@ class _Step:
         if self._may_suspend and not self._run.is_closed:
             self._run.operations.begin_pause_if_alone(operation)
         self._last_error, stored = error, stored_error(error, pause_ms, is_spared=is_spared, context=steps.context())
-        if self._records_tries:
-            await self._ask(self._completion(b"", error=stored, is_retried=steps.block.batch.has_detailed_journals))
+        await self._ask(self._completion(b"", error=stored, is_retried=True))
         if sleeps.is_clock_simulated() and self._own_policy is None and steps.retried_error is None:
             steps.retried_error = error
             error.add_note(
@@ -441,7 +432,7 @@ class _Step:
         if is_in_place:
             run.operations.idle(operation)
             try:
-                await self._pause_in_place(length, is_recorded=self._steps.block.batch.has_detailed_journals)
+                await self._pause_in_place(length, is_recorded=True)
             except asyncio.CancelledError as cancellation:
                 if self._is_over or run.is_closed:
                     raise
@@ -553,8 +544,7 @@ class _Step:
     def _last_completion(self, result: bytes, **outcome: Any) -> dedup_pb2.CompleteRequest:
         """Returns the completion with the outcome that the handler gets, and takes a turn for that."""
         self._turn = self._run.order.new_turn()
-        is_numbered = self._operation.is_concurrent and self._steps.block.batch.has_detailed_journals
-        return self._completion(result, end_order=self._turn.number if is_numbered else 0, **outcome)
+        return self._completion(result, end_order=self._turn.number if self._operation.is_concurrent else 0, **outcome)
 
     def _completion(self, result: bytes, **outcome: Any) -> dedup_pb2.CompleteRequest:
         if self._is_unclaimed:

@@ -73,7 +73,7 @@ class ClientRpc(Generic[Part_co]):
         except SignalConflict:
             if (bare := without_trailer(request.value)) == request.value:
                 raise
-            # The SDK of the previous release may have sent the same value, and writes no trailers.
+            # The same value may have been stored without a trailer.
             request.value = bare
             return await self.signal(request, request_id and f"{request_id}/bare")
         return not response.existed

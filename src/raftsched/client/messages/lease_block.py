@@ -95,7 +95,6 @@ class LeaseBlock:
         batch = self.batch
         return worker_pb2.LeaseBatch(
             token=self.token,
-            has_detailed_journals=batch.has_detailed_journals,
             execution_ids=[self.ids[index]],
             job_ids=[batch.job_ids[index]],
             scheduled_for_ms=[batch.scheduled_for_ms[index]],

@@ -18,7 +18,6 @@ from raftsched.client.errors import (
 from raftsched.client.internal.app_rpc import AppRpc
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.fields import checked_request_id
-from raftsched.client.messages.key_cancels import send_cancel_by_key
 from raftsched.client.tasks.own_jobs import job_of_task
 from raftsched.client.tasks.sending import Origin, Sender
 from raftsched.client.types.values import Job, JobState
@@ -53,8 +52,7 @@ class CancelByKey:
     async def rehearse(self, client: "Client") -> tuple[int, ...]:
         request = job_pb2.CancelJobsByKeyRequest(dry_run=True)
         request.MergeFrom(self.request)
-        rpc = ClientRpc(client)
-        return await send_cancel_by_key(lambda one: rpc.call(lambda stubs: stubs.jobs.CancelJobsByKey, one), request)
+        return tuple((await ClientRpc(client).call(lambda stubs: stubs.jobs.CancelJobsByKey, request)).job_ids)
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from raftsched.client.async_client import Client
 from raftsched.client.attempt.dedup import HandlerCalls
-from raftsched.client.errors import ExecutionNotFound, JobNotFound, NodeTooOld, UnknownName
+from raftsched.client.errors import ExecutionNotFound, JobNotFound, UnknownName
 from raftsched.client.internal.client_rpc import ClientRpc
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.messages.lease_block import LeaseBlock
@@ -227,8 +227,7 @@ class _Check:
         while True:
             try:
                 page = await self._read(lambda stubs: stubs.children.GetJournal, request)
-            except (ExecutionNotFound, NodeTooOld):
-                # The flow is gone, or the node is of a release without cleanups.
+            except ExecutionNotFound:
                 return
             for entry in page.entries:
                 if problem := types.problem(entry, own) if entry.signal else self._cleanup_problem(entry):
@@ -303,7 +302,6 @@ class _Check:
         )
         batch = worker_pb2.LeaseBatch(
             token=_TOKEN,
-            has_detailed_journals=True,
             execution_ids=[execution.id],
             job_ids=[job.id],
             scheduled_for_ms=[execution.scheduled_for.ToMilliseconds()],
