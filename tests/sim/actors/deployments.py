@@ -90,12 +90,18 @@ class Deployer(SimClient):
             for engine in engines[:1]
             for key, value in StateView(engine.machine, engine.store).table("payloads")
         }
-        dead = [one.execution.id for one in listed if payloads.get(one.execution.job_id) == b"steady.broken"]
+        dead = [one for one in listed if payloads.get(one.execution.job_id) == b"steady.broken"]
         if dead and has_level:
+            execution = dead[0].execution.id
             try:
-                await self._call("replay", execution_pb2.ReplayDeadLettersRequest(execution_ids=dead[:1]))
+                await self._call("replay", execution_pb2.ReplayDeadLettersRequest(execution_ids=[execution]))
             except IllegalTransition as error:
-                raise Violation(f"a deployment has stranded the dead letter {dead[0]}") from error
+                max_age_ms = self._ledger.archive.settings.dead_letter_max_age_ms
+                is_old = 0 < max_age_ms <= self._cluster_ms() - dead[0].dead_time.ToMilliseconds()
+                if not (is_old and "was discarded" in error.message):
+                    raise Violation(f"a deployment has stranded the dead letter {execution}") from error
+                self._ledger.count("replays after the age limit")
+                return
             except ExecutionNotFound:
                 # Another replica has replayed it, and retention has removed it since.
                 return
