@@ -7,6 +7,7 @@ from bisect import bisect_left
 from collections import defaultdict
 from heapq import heappop, heappush
 
+from raftsched.model import levels
 from raftsched.model.limits import SECOND_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
@@ -149,6 +150,10 @@ class _Examination:
                 expiry.add_waiter(context, Awaited.RUN, keys.unpack_id(packed_job), keys.unpack_id(instance), execution)
             if not obstacle.runs:
                 self._later[execution] = Timing.AT, context.now_ms + obstacle.retry_ms
+            elif context.level >= levels.RELEASED_DEAD_STEPS:
+                # The downstream may have been kept only because this upstream had not succeeded yet. Each would then
+                # wait for the other's removal.
+                expiry.check_upstream_failed(context, [obstacle.runs[0][0]])
             return True
         if not takes_job(execution_key, job_row):
             return False

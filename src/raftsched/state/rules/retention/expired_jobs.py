@@ -161,7 +161,10 @@ class JobExaminer:
         )
 
     def _may_revive(self, packed_job: bytes) -> bool:
-        """Whether an UPSTREAM_FAILED job may still run. It is checked again whenever an upstream is removed."""
+        """Whether an UPSTREAM_FAILED job may still run.
+
+        It is checked again whenever an upstream is removed, or an upstream's expired result waits for it.
+        """
         context = self._context
         writer, tables = context.writer, context.tables
         wait = Wait.unpack(writer.get_all(tables.waits, [packed_job])[0])
