@@ -447,7 +447,7 @@ class PeersMissing(RaftschedError):
 
 
 class CannotLead(RaftschedError):
-    """That node cannot lead: it does not vote yet, or has no connection to the leader."""
+    """That node cannot lead: it does not vote yet, is still catching up, or has no connection to the leader."""
 
     code = Code.FAILED_PRECONDITION
     reason = "CANNOT_LEAD"

@@ -438,6 +438,7 @@ class Engine:
             return
         if node_id not in self._peers:
             self._duties.review_now()
+        self.replica.note_applied(node_id, report.applied_index)
         now_s, own_index = self.clock.monotonic(), self.machine.applied_index
         self._peers.reported(
             node_id, credit=report.worker_credit, applied_index=report.applied_index, own_index=own_index, now_s=now_s

@@ -62,7 +62,7 @@ class LinkWatch:
             return sum((min(node, one), max(node, one)) not in poor for one in among) >= replica.membership.quorum
 
         others = able - {replica.node_id}
-        better = [node for node in sorted(others) if reaches_quorum(node, others)]
+        better = [node for node in sorted(others - replica.lagging_peers) if reaches_quorum(node, others)]
         if better and not reaches_quorum(replica.node_id, able):
             successor = max(better, key=replica.match_indexes.__getitem__)
             logger.warning("this leader's links lose packets, so it steps down", extra={"to": successor})

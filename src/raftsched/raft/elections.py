@@ -9,10 +9,12 @@ import logging
 import math
 import random
 from collections.abc import Callable, Set
+from functools import partial
 
 from raftsched.internal.v1 import peer_pb2
 from raftsched.model.errors import ImpossibleState
 from raftsched.raft import guards, wire
+from raftsched.raft.apply_lag import ApplyLag
 from raftsched.raft.recovery import Recovery
 from raftsched.raft.shared import Shared
 
@@ -25,17 +27,21 @@ class Elections:
     A node has *joined* once its log has held all committed entries (`RaftLog.joined`). A node that has not joined may
     have lost its disk, so its vote counts only if every member agrees (`guards.trusted_votes`).
 
+    An election *favours* current nodes for its first two timeouts: a node with a backlog (apply_lag.py) does not
+    campaign, and a current node refuses the pre-vote of a lagging peer. After that any node may win, so that a cluster
+    without a current candidate gets a leader too. Neither rule affects safety, because both only withhold a pre-vote.
+
     Invariant: `_pre_votes` is empty unless a pre-vote is in progress. A role change or a message from a leader ends it.
 
     Invariant: `_counted` is a subset of the keys of `_votes`, so the library receives each vote of an election once.
     """
 
     def __init__(
-        self, shared: Shared, recovery: Recovery, rng: random.Random, needs_snapshot: Callable[[], bool]
+        self, shared: Shared, recovery: Recovery, lag: ApplyLag, rng: random.Random, needs_snapshot: Callable[[], bool]
     ) -> None:
         self._config, self._clock, self._log = shared.config, shared.clock, shared.log
         self._consensus, self._wire, self._roster = shared.consensus, shared.wire, shared.roster
-        self._recovery, self._rng, self._needs_snapshot = recovery, rng, needs_snapshot
+        self._recovery, self._lag, self._rng, self._needs_snapshot = recovery, lag, rng, needs_snapshot
         # `_request_number` identifies this node's latest pre-vote or vote request. Replies to earlier requests are
         # ignored.
         self._request_numbers, self._request_number = shared.request_numbers, 0
@@ -63,6 +69,10 @@ class Elections:
         self.abstains_until_s = -math.inf
         # The monotonic times of the last message from a leader, and of the last loss of the connection to a leader.
         self.leader_contact_s = self._leader_lost_s = -math.inf
+        # The monotonic time until which current nodes are favoured. It is infinite until this node misses a leader.
+        self._favours_until_s = math.inf
+        # What this node does as soon as it has applied its backlog.
+        self.deferred: Callable[[], None] | None = None
 
     # --- contact with the leader --------------------------------------------------------------------------------------
 
@@ -76,10 +86,13 @@ class Elections:
         self.leader_contact_s = self._clock.monotonic()
         self._roster.is_refused, self.abstains_until_s = False, -math.inf
         self._pre_votes.clear()
+        self._favours_until_s = math.inf
 
     def on_role_changed(self) -> None:
         self._pre_votes.clear()
         self._saw_outdated_candidate = self._saw_outdated_candidate and self._consensus.leader_id is None
+        if self._consensus.is_leader:
+            self._favours_until_s = math.inf
 
     def on_disconnected(self, peer: int) -> None:
         """Shortens the election timeout if `peer` is the leader, whose process may have died.
@@ -95,8 +108,8 @@ class Elections:
         if self._pre_votes:
             self._hasten()
 
-    def _hasten(self) -> None:
-        wait_s = self._rng.random() * self._config.leader_lost_max_ms / 1000
+    def _hasten(self, after_s: float = 0.0) -> None:
+        wait_s = after_s + self._rng.random() * self._config.leader_lost_max_ms / 1000
         self._consensus.hasten_election(self._clock.monotonic() + wait_s)
 
     def _has_live_leader(self) -> bool:
@@ -109,6 +122,12 @@ class Elections:
         is_recent = self.leader_contact_s > max(alive_since_s, self._leader_lost_s)
         leader = self._consensus.leader_id
         return self._consensus.is_leader or (leader is not None and is_recent and leader not in self.lossy_peers)
+
+    def _favour_current_nodes(self, at_most_s: float = math.inf) -> float:
+        """Begins or shortens the time in which current nodes are favoured, and returns the seconds that remain."""
+        now_s, whole_s = self._clock.monotonic(), 2 * self._config.election_timeout_max_ms / 1000
+        self._favours_until_s = min(self._favours_until_s, now_s + min(at_most_s, whole_s))
+        return max(0.0, self._favours_until_s - now_s)
 
     # --- the candidate ------------------------------------------------------------------------------------------------
 
@@ -124,16 +143,41 @@ class Elections:
         self._saw_outdated_candidate = False
         if may_campaign and self._can_lead():
             self._consensus.forget_leader("election timeout")
-            if self._recovery.may_campaign and self._clock.monotonic() >= self.abstains_until_s:
+            if not self._recovery.may_campaign or self._clock.monotonic() < self.abstains_until_s:
+                return
+            if (left_s := self._favour_current_nodes()) and self._lag.has_backlog:
+                self.deferred = partial(self._time_out_if_leaderless, self._consensus.term)
+                self._hasten(left_s)
+            else:
+                self.deferred = None
                 self._begin_pre_vote()
 
+    def _time_out_if_leaderless(self, term: int) -> None:
+        if self._consensus.leader_id is None and term == self._consensus.term:
+            self.on_timeout()
+
     def on_timeout_now(self, peer: int, term: int) -> None:
-        """Handles the leader's request to take over: starts an election at once, without a pre-vote."""
-        if self.may_lead and self._can_lead() and self._recovery.may_campaign:
+        """Handles the leader's request to take over: starts an election at once, without a pre-vote.
+
+        A node with a backlog applies that first. The leader repeats its request with each heartbeat, until it gives up.
+        """
+        if self._lag.has_backlog:
+            expires_s = self._clock.monotonic() + self._config.heartbeat_ms / 1000
+            self.deferred = partial(self._take_over_unless_outdated, peer, term, expires_s)
+        elif self.may_lead and self._can_lead() and self._recovery.may_campaign:
             self._consensus.receive(peer, wire.timeout_now(term))
             if self._consensus.has_accepted_timeout_now():
                 logger.info("taking over leadership on request", extra={"term": term, "leader": peer})
                 self._campaign(transfer=True)
+
+    def _take_over_unless_outdated(self, peer: int, term: int, expires_s: float) -> None:
+        if term == self._consensus.term and self._clock.monotonic() < expires_s:
+            self.on_timeout_now(peer, term)
+
+    def resume_deferred(self) -> None:
+        if self.deferred is not None and not self._lag.has_backlog:
+            resume, self.deferred = self.deferred, None
+            resume()
 
     def _can_lead(self) -> bool:
         return self._roster.is_voter and not self._needs_snapshot() and not self._consensus.is_leader
@@ -225,9 +269,26 @@ class Elections:
             is_new = request.for_term > self._consensus.term
             is_behind = (request.last_term, request.last_index) < (self._log.last_term, self._log.last_index)
             self._saw_outdated_candidate |= is_new and is_behind
+            if is_new and is_behind and self._lag.has_backlog:
+                # This node may be the only one that can win. It waits only until the others' timers have expired too.
+                spread_ms = self._config.election_timeout_max_ms - self._config.election_timeout_min_ms
+                self._hasten(self._favour_current_nodes(spread_ms / 1000))
             if request.pre_vote:
-                reply.granted = is_new and not is_behind
+                reply.granted = is_new and not is_behind and not self._is_better_than(peer, request)
             elif self._consensus.vote(peer, wire.request_vote(request.for_term, request.last_index, request.last_term)):
                 reply.granted = True
                 logger.info("voted", extra={"term": request.for_term, "candidate": peer})
         self._wire.post_body_when_durable(peer, vote_reply=reply)
+
+    def _is_better_than(self, peer: int, request: peer_pb2.VoteRequest) -> bool:
+        """Whether the candidate lags, and this node could win in its place.
+
+        The candidate may not know of its backlog, if it has lost its commit index, or may run an earlier release.
+        """
+        return (
+            peer in self._lag.lagging
+            and (request.last_term, request.last_index) == (self._log.last_term, self._log.last_index)
+            and self.may_lead
+            and self._can_lead()
+            and self._favour_current_nodes() > 0
+        )

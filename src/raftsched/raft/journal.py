@@ -40,14 +40,14 @@ class LogJournal(Journal):  # type: ignore[misc]
         self._config, self._roster, self._machine, self._clock = config, roster, machine, clock
         # On a leader: the replicated clock at the end of the log, and the index of the first entry of its term.
         self.stamped_ms = 0
-        self._opening_index = 0
+        self.opening_index = 0
         # Returns the serialized commands for the first entry of a new cluster.
         self.first_commands: Callable[[], list[bytes]] = list
 
     @property
     def has_committed_in_term(self) -> bool:
         """Whether this leader has committed an entry of its own term. Only then is its commit index up to date."""
-        return self.log.commit_index >= self._opening_index
+        return self.log.commit_index >= self.opening_index
 
     def stamp(self, kind: bytes, entry: command_pb2.Entry) -> bytes:
         """Sets the timestamp of the leader's next entry, and returns the entry as bytes for the log."""
@@ -57,7 +57,7 @@ class LogJournal(Journal):  # type: ignore[misc]
     def _open_term(self) -> bytes:
         """Returns the first entry of a new leader's term, in place of the library's empty no-op."""
         log = self.log
-        self._opening_index = log.last_index + 1
+        self.opening_index = log.last_index + 1
         self.stamped_ms = content_of(log.entry(log.last_index).command).now_ms if len(log) else self._machine.now_ms
         if self._roster.history.index == 0:
             # The log has no membership yet, so the first leader's `peers` setting becomes the cluster's membership.

@@ -1,12 +1,14 @@
 """The leader's side of a leadership transfer.
 
 The leader stops appending proposals, waits until the target has every entry, and then sends it TimeoutNow. A transfer
-is started by an operator, by a graceful stop, by the leader's own removal, or because the leader's clock or disk is
-faulty.
+is started by an operator, by a graceful stop, by the leader's own removal, because the leader's clock or disk is
+faulty, or because a follower has applied the log sooner than a new leader.
 """
 
 import logging
+import math
 
+from raftsched.raft.apply_lag import ApplyLag
 from raftsched.raft.replication import Replication
 from raftsched.raft.shared import Shared
 
@@ -20,9 +22,13 @@ class LeadershipTransfer:
     it is set, the leader appends neither proposals nor membership changes.
     """
 
-    def __init__(self, shared: Shared, replication: Replication) -> None:
+    def __init__(self, shared: Shared, replication: Replication, lag: ApplyLag) -> None:
         self._clock, self._roster, self._progress = shared.clock, shared.roster, replication.progress
         self._consensus, self._wire = shared.consensus, shared.wire
+        self._machine, self._journal, self._lag = shared.machine, shared.journal, lag
+        self._catch_up_s = shared.config.election_timeout_min_ms / 1000
+        # The monotonic time by which this leader should have applied the entries of earlier terms.
+        self._caught_up_by_s = math.inf
         self._timeout_s = shared.config.election_timeout_max_ms / 1000
         # The voter that is to take over, and the monotonic time at which the transfer times out.
         self.target: int | None = None
@@ -33,9 +39,9 @@ class LeadershipTransfer:
     def begin(self, target: int | None) -> bool:
         """Starts a transfer to `target`, and returns whether a transfer is now in progress.
 
-        The target must be a connected voter that can acknowledge entries. With `target` None, the voter with the
-        highest match index is chosen; a voter whose transfer failed is chosen again only after all others have failed
-        too.
+        The target must be a connected voter that can acknowledge entries, and does not lag in applying them. With
+        `target` None, the voter with the highest match index is chosen; a voter whose transfer failed is chosen again
+        only after all others have failed too.
         """
         if not self._consensus.is_leader:
             return False
@@ -43,7 +49,7 @@ class LeadershipTransfer:
             # A repeated request does not extend the timeout.
             return True
         recovered = (peer for peer, progress in self._progress.items() if progress.can_acknowledge)
-        candidates = self._wire.connected.intersection(recovered, self._roster.membership.voters)
+        candidates = self._wire.connected.intersection(recovered, self._roster.membership.voters) - self._lag.lagging
         if target is None and candidates:
             if not candidates - self._failed_targets:
                 self._failed_targets.clear()
@@ -53,6 +59,20 @@ class LeadershipTransfer:
         self.target, self._deadline_s = target, self._clock.monotonic() + self._timeout_s
         logger.info("transferring leadership", extra={"to": target, "term": self._consensus.term})
         return True
+
+    def on_report(self, peer: int, applied_index: int) -> None:
+        """Transfers the leadership to `peer` if it has applied the entries of earlier terms, and this leader has not.
+
+        A node with a backlog is elected if its log is the longest, or if all nodes have a backlog.
+        """
+        if (
+            self._consensus.is_leader
+            and self._machine.applied_index < self._journal.opening_index <= applied_index
+            and self._clock.monotonic() >= self._caught_up_by_s
+            and self.target is None
+            and peer not in self._failed_targets
+        ):
+            self.begin(peer)
 
     def poll(self, now_s: float, *, may_lead: bool) -> None:
         """Sends TimeoutNow once the target has caught up, and aborts the transfer after an election timeout.
@@ -83,6 +103,9 @@ class LeadershipTransfer:
                 self._wire.post_body(successor, timeout_now={})
             self._consensus.forget_leader("requested")
             self._consensus.restart_election_timer(extra_s=self._timeout_s)
+
+    def on_elected(self) -> None:
+        self._caught_up_by_s = self._clock.monotonic() + self._catch_up_s
 
     def on_leadership_lost(self) -> None:
         self.target = None

@@ -16,6 +16,7 @@ import lmdb
 from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.model.errors import ImpossibleState, InvalidField, NodeDraining, OtherFormat, OtherMachine, StoreCorrupt
 from raftsched.raft import guards, wire
+from raftsched.raft.apply_lag import ApplyLag
 from raftsched.raft.background import InlineBackground
 from raftsched.raft.change_requests import Done
 from raftsched.raft.command_queue import CommandQueue, Urgency
@@ -122,8 +123,9 @@ class Replica:
         self._progress = self._replication.progress
         self._snapshots = Snapshots(shared, self._replication, self._commits, self._background, find_room)
         self._compaction = LogCompaction(shared, self._replication, self._commits, self._snapshots.sender)
-        self._elections = Elections(shared, self._recovery, rng, lambda: self._snapshots.is_needed)
-        self._leadership_transfer = LeadershipTransfer(shared, self._replication)
+        self._lag = ApplyLag(shared)
+        self._elections = Elections(shared, self._recovery, self._lag, rng, lambda: self._snapshots.is_needed)
+        self._leadership_transfer = LeadershipTransfer(shared, self._replication, self._lag)
         self._changes = MembershipChanges(shared, self._replication, self._leadership_transfer)
         self._forwarding = Forwarding(shared, self._replication, self._queue)
         self._reads = ReadRounds(shared, self._replication)
@@ -250,6 +252,11 @@ class Replica:
         self._leadership_transfer.step_down(successor)
         self._elections.abstains_until_s = self._clock.monotonic() + 2 * self._config.election_timeout_max_ms / 1000
 
+    def note_applied(self, peer: int, applied_index: int) -> None:
+        """Takes a voter's applied index from its report, to prefer leaders that are current."""
+        self._lag.on_report(peer, applied_index)
+        self._leadership_transfer.on_report(peer, applied_index)
+
     def set_lossy_peers(self, peers: frozenset[int]) -> None:
         """Names the peers whose links lose packets. If the leader is one, this node votes for other candidates."""
         self._elections.lossy_peers = peers
@@ -355,6 +362,11 @@ class Replica:
     def unable_followers(self) -> set[int]:
         """On the leader: the followers that cannot acknowledge entries, because they lack its state."""
         return {peer for peer, progress in self._progress.items() if not progress.can_acknowledge}
+
+    @property
+    def lagging_peers(self) -> set[int]:
+        """The voters that are far behind this node in applying the log."""
+        return self._lag.lagging
 
     @property
     def first_log_index(self) -> int:
@@ -503,6 +515,8 @@ class Replica:
         self._wire.release_flushed()
         self._recovery.poll(now_s)
         self._changes.send_requests(now_s)
+        if self._elections.deferred is not None:
+            self._elections.resume_deferred()
         self._tick_consensus(now_s)
         if self.is_leader:
             self._propose(now_s)
@@ -596,6 +610,7 @@ class Replica:
         self._recovery.on_applied(command)
         self._commits.applied(now_s := self._clock.monotonic())
         self.entry_s = now_s - began_s
+        self._lag.on_applied(index, self.entry_s)
         self._queue.forget_appended(index)
         self._on_effects(effects)
         return True
@@ -649,6 +664,8 @@ class Replica:
         self._replication.sync_members()
         self._elections.on_role_changed()
         self._gathering = Gathering()
+        if self.is_leader:
+            self._leadership_transfer.on_elected()
         if was_leader:
             self._queue.forget_appended()
             self._queue.drop_forwarded()

@@ -239,7 +239,7 @@ class Witness:
         term, log = replica.term, replica._log
         if self._leaders.setdefault(term, node) != node:
             raise Violation(f"nodes {self._leaders[term]} and {node} both lead term {term}")
-        before = replica._journal._opening_index - 1
+        before = replica._journal.opening_index - 1
         self._elected_with[term] = (log.term_at(before) or 0, before)
         self.counts.elections += 1
         self._timeline.note("leads", node, term)

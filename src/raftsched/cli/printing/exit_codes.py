@@ -117,7 +117,7 @@ _ADVICE = {
     "a learner that will never start",
     "LEADER_NOT_READY": "repeat the command in a moment",
     "QUORUM_AT_RISK": "start the nodes that are down, or add others first: raftsched cluster status",
-    "CANNOT_LEAD": "name a node that votes and is connected: raftsched cluster status",
+    "CANNOT_LEAD": "name a node that votes, is connected and has caught up: raftsched cluster status",
     "OUTCOME_UNKNOWN": "repeat the command: it will not be done twice",
 }
 
