@@ -15,5 +15,6 @@ the one thread that runs Raft and writes the state.
 Background threads do blocking work for the core thread, and decide nothing. One flushes the log, though followers and
 lone nodes use it only when flushes are slow. Others generate and receive snapshots, read all data for a verification,
 search payloads for bulk actions, and authenticate new connections between nodes. The state machine's watchers of
-grants and of results wake the event loop directly, without `Core.call_on_loop`.
+grants and of results wake the event loop directly, without `Core.call_on_loop`. `foreground` tells long reads
+when to yield to jobs.
 """

@@ -38,6 +38,7 @@ from raftsched.node.credentials.files import CredentialStatus
 from raftsched.node.disk_watch import measure_disk
 from raftsched.node.engine import LONGEST_WAIT_S, Engine
 from raftsched.node.environment import EngineEnvironment
+from raftsched.node.foreground import NodeForeground
 from raftsched.node.readiness import STALLED_AFTER_S
 from raftsched.node.snapshot_room import find_room
 from raftsched.node.start_room import make_room
@@ -53,8 +54,6 @@ from raftsched.v1 import cluster_pb2
 
 logger = logging.getLogger(__name__)
 
-# The fraction of one CPU that a verification of the whole state and log may use.
-VERIFY_CPU_FRACTION = 0.25
 # The interval at which the core thread saves a copy of the node's status. That copy, the fallback status, is served
 # while the core thread is stalled.
 VIEW_EVERY_S = 1.0
@@ -496,11 +495,19 @@ class Core:
 
     def _iterate_until_stopped(self) -> None:
         turns = Turns(self._loop)
-        while not self._stopping:
-            self._peers.wait(self._wait_s if self._inbox.empty() else 0.0)
-            turns.run_core(self._iterate)
-            if self._has_more_work:
-                turns.run_loop()
+        foreground = self.store.pace.foreground = NodeForeground(self._loop, self._engine)
+        try:
+            while not self._stopping:
+                wait_s = self._wait_s if self._inbox.empty() else 0.0
+                foreground.has_work = not wait_s
+                self._peers.wait(wait_s)
+                foreground.has_work = True
+                turns.run_core(self._iterate)
+                if self._has_more_work:
+                    turns.run_loop()
+        finally:
+            # Closing the store waits for its readers.
+            foreground.has_work = False
 
     @property
     def _has_more_work(self) -> bool:
@@ -520,7 +527,6 @@ class Core:
             listener=self,
             verify_background=ThreadBackground(wake, name="raftsched-verify"),
             search_background=ThreadBackground(wake, name="raftsched-search"),
-            verify_cpu_fraction=VERIFY_CPU_FRACTION,
             measure_disk=measure_disk,
             find_room=lambda needed_bytes: find_room(self._config.data_dir, needed_bytes),
             credential_status=self._credential_status,

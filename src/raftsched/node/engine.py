@@ -167,7 +167,6 @@ class Engine:
             log=self._log,
             clock=self.clock,
             background=environment.verify_background,
-            cpu_fraction=environment.verify_cpu_fraction,
         )
         self._verify_timer = VerifyTimer(
             every_ms=config.verify_every_ms,

@@ -42,10 +42,8 @@ class EngineEnvironment:
     log_background: Background
     snapshot_background: Background
     listener: Listener
-    # Runs the scan that verifies the node's data. The scan sleeps so as to work for only `verify_cpu_fraction` of the
-    # time.
+    # Runs the scan that verifies the node's data.
     verify_background: Background = field(default_factory=InlineBackground)
-    verify_cpu_fraction: float = 1.0
     # Runs the searches of bulk actions in payloads.
     search_background: Background = field(default_factory=InlineBackground)
     # Measures the node's disk. None: the disk is never considered low.

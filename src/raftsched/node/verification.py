@@ -7,7 +7,6 @@ A node is corrupt if it cannot read all its data, or if its hash differs from th
 
 import logging
 import threading
-import time
 from collections import Counter
 from collections.abc import Callable, Collection
 from contextlib import closing
@@ -28,8 +27,6 @@ from raftsched.v1 import cluster_pb2
 
 logger = logging.getLogger(__name__)
 
-# The scan works for this long at a time, and then sleeps to stay within its CPU fraction.
-STRETCH_S = 0.005
 _UNDECIDED = (cluster_pb2.VERIFICATION_STATE_RUNNING, cluster_pb2.VERIFICATION_STATE_ALONE)
 _CORRUPT = (cluster_pb2.VERIFICATION_STATE_DAMAGED, cluster_pb2.VERIFICATION_STATE_DIFFERS)
 
@@ -86,12 +83,8 @@ class Verifications:
         log: RaftLog,
         clock: Clock,
         background: Background,
-        cpu_fraction: float,
     ) -> None:
-        """`members` returns the nodes whose majority decides.
-
-        `cpu_fraction` is the part of the time that the scan may work, up to 1.
-        """
+        """`members` returns the nodes whose majority decides."""
         self._node_id = node_id
         self._members = members
         self._machine = machine
@@ -99,7 +92,6 @@ class Verifications:
         self._log = log
         self._clock = clock
         self._background = background
-        self._cpu_fraction = cpu_fraction
         self._check: _Check | None = None
         # By peer: the index and hash of the newest verification that it has completed.
         self._peers: dict[int, tuple[int, bytes]] = {}
@@ -111,13 +103,13 @@ class Verifications:
         self._machine.commit()
         check = self._check = _Check(self._machine.applied_index, self._clock.monotonic())
         logger.info("verifying state and log", extra={"index": check.index})
-        scan, throttle = Scan(self._store), _Throttle(check.cancelled, self._cpu_fraction)
+        scan = Scan(self._store)
         try:
             scan.begin(lambda _view: None)
         except StoreCorrupt as error:
             self._finished(check, None, error)
         else:
-            self._background.submit(partial(_scan, scan, self._log, throttle), partial(self._finished, check))
+            self._background.submit(partial(_scan, scan, self._log, check.cancelled), partial(self._finished, check))
 
     def poll(self) -> None:
         """Handles the result of a finished scan."""
@@ -254,26 +246,14 @@ class VerifyTimer:
         self._check_at_s = self._clock.monotonic() + TIMER_CHECK_EVERY_S
 
 
-class _Throttle:
-    """The callback that the scan calls regularly. It sleeps to throttle the scan, and raises to abort it."""
-
-    def __init__(self, cancelled: threading.Event, cpu_fraction: float) -> None:
-        self._cancelled = cancelled
-        self._rest_per_work = 1 / cpu_fraction - 1
-        self._since_s = time.monotonic()
-
-    def __call__(self) -> None:
-        if self._rest_per_work > 0:
-            worked_s = time.monotonic() - self._since_s
-            if worked_s >= STRETCH_S:
-                self._cancelled.wait(worked_s * self._rest_per_work)
-                self._since_s = time.monotonic()
-        if self._cancelled.is_set():
-            raise _CancelledError
-
-
-def _scan(scan: Scan, log: RaftLog, throttle: _Throttle) -> _ScanResult:
+def _scan(scan: Scan, log: RaftLog, cancelled: threading.Event) -> _ScanResult:
     """Hashes the state and checks the log, in the background."""
+
+    def give_way() -> None:
+        if cancelled.is_set():
+            raise _CancelledError
+        scan.pace.give_way()
+
     with closing(scan):
-        digest, rows = content_hash(scan, throttle)
-    return _ScanResult(digest, rows, log.check(throttle))
+        digest, rows = content_hash(scan, give_way)
+    return _ScanResult(digest, rows, log.check(give_way))

@@ -33,7 +33,7 @@ def ascends(previous_key: bytes, rows: list[Row]) -> bool:
     return all(map(lt, keys, keys[1:]))
 
 
-def batch_after(cursor: lmdb.Cursor[bytes], key: bytes) -> list[Row]:
-    """Returns the batch that follows `key`, which need not exist. b"" precedes all keys."""
+def rows_after(cursor: lmdb.Cursor[bytes], key: bytes) -> Iterator[Row]:
+    """Returns the rows that follow `key`, which need not exist. b"" precedes all keys."""
     has_rows = cursor.set_range(key) and (cursor.key() != key or cursor.next())
-    return take_batch(iter(cursor)) if has_rows else []
+    return iter(cursor) if has_rows else iter(())

@@ -16,10 +16,10 @@ _SIZES = struct.Struct(">II")
 _TABLE = struct.Struct(">IQ")
 
 
-def content_hash(state: View | Scan, rest: Callable[[], None] = lambda: None) -> tuple[bytes, int]:
+def content_hash(state: View | Scan, after_batch: Callable[[], None] = lambda: None) -> tuple[bytes, int]:
     """Returns a SHA-256 hash over all tables, keys and values in order, and the number of rows.
 
-    `rest` is called after each batch; it may sleep, or raise to abort the scan. Raises the errors of `batches`.
+    `after_batch` may raise to abort the scan. Raises the errors of `batches`.
     """
     digest = hashlib.sha256()
     rows = 0
@@ -29,7 +29,7 @@ def content_hash(state: View | Scan, rest: Callable[[], None] = lambda: None) ->
             # The lengths are hashed too, so that different rows cannot concatenate to the same bytes.
             digest.update(b"".join([_SIZES.pack(len(key), len(value)) + key + value for key, value in batch]))
             found += len(batch)
-            rest()
+            after_batch()
         # A later table is left out while it is empty. A node of the previous release may lack the newest tables, and
         # must compute the same hash.
         if found or number < _ALWAYS_HASHED:

@@ -37,7 +37,7 @@ from raftsched.store.files.structure import check_end, check_structure
 from raftsched.store.formats import check_level, format_of_level, level_of_format
 from raftsched.store.known_keys import KnownKeys
 from raftsched.store.meta import meta_keys, meta_rows
-from raftsched.store.pacing import Pace
+from raftsched.store.pacing import Pace, PacedRead
 
 LEAST_MAP_BYTES = 1 << 40
 # A process has 128 TiB of address space, and a snapshot is mapped at the same time as the store that it replaces.
@@ -250,7 +250,9 @@ class View:
         catch_up: Callable[[], None] = lambda: None,
         shared: dict[type, Any] | None = None,
         lasting: dict[type, Any] | None = None,
+        store_pace: Pace | None = None,
     ) -> None:
+        self._store_pace = store_pace
         self.shared = {} if shared is None else shared
         self.lasting = self.shared if lasting is None else lasting
         # Its own reads return rows as they are stored, and verify no checksum.
@@ -273,9 +275,9 @@ class View:
         return found
 
     @cached_property
-    def pace(self) -> Pace:
+    def pace(self) -> PacedRead:
         """For a CPU-bound read. It sleeps, so neither the core thread nor the event loop may use it."""
-        return Pace()
+        return PacedRead(self._store_pace or Pace())
 
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None:
         if table not in self.tables.with_large_values:
@@ -416,6 +418,7 @@ class Store:
         # A scan adds itself while it holds `between_commits`, so that it learns of every commit after its own.
         self.scans: set[OpenScan] = set()
         self.between_commits = threading.Lock()
+        self.pace = Pace()
         # Whether the store holds only a placeholder until the next `install`; see placeholder.py.
         self._is_placeholder = is_placeholder
         # The id of the commit that was read last, with the caches that its views share, on all threads.
@@ -525,7 +528,7 @@ class Store:
                 commit, shared = self._shared_by_views
                 if commit != txn.id():
                     commit, shared = self._shared_by_views = txn.id(), {}
-                yield View(txn, self.tables, shared=shared, lasting=self.lasting)
+                yield View(txn, self.tables, shared=shared, lasting=self.lasting, store_pace=self.pace)
         except CORRUPTION_ERRORS as error:
             self.corruption = f"{self.path / 'data.mdb'} is corrupt: {error}"
             raise StoreCorrupt(self.corruption) from error

@@ -21,10 +21,11 @@ from typing import TypeVar
 import lmdb
 
 from raftsched.model.errors import NodeNotReady
-from raftsched.store.batches import Row, ascends, batch_after, take_batch
+from raftsched.store.batches import Row, ascends, rows_after, take_batch
 from raftsched.store.checksums.layout import RowCodec
 from raftsched.store.environment import LMDB_MAJOR, TABLE_NAMES, Store, Table, View, read_codecs
 from raftsched.store.files.large_values import LargeValueCursor
+from raftsched.store.pacing import PacedRead
 
 # The most bytes that one commit saves. Deleting large values is quick, but copying them all would stall the writer.
 SAVE_AT_ONCE_BYTES = 8 << 20
@@ -63,6 +64,8 @@ class Scan:
 
     def __init__(self, store: Store, *, passes: int = 1) -> None:
         self._store, self._passes = store, passes
+        # Only the reader uses it, without the lock.
+        self.pace = PacedRead(store.pace)
         self._lock = threading.RLock()
         self._tables: dict[str, _TableScan] = {}
         self._saved = _BeforeImages(store.path)
@@ -88,7 +91,9 @@ class Scan:
             return read(view)
 
     def batches(self, name: str) -> Iterator[list[Row]]:
-        """Implements `Batches`. No transaction is open between two batches.
+        """Implements `Batches`. Between two batches, it yields to jobs (pacing.py), and no transaction is open.
+
+        The pace counts all work of the reader's thread, including what the caller does with a batch.
 
         Raises StoreCorrupt, and OSError if the before-images do not fit on the disk. Raises NodeNotReady or
         NodeDraining once the store is replaced or closed.
@@ -107,6 +112,7 @@ class Scan:
                     raise lmdb.CorruptedError(f"the rows of the table {name} are incomplete or out of order")
             position = end
             yield rows
+            self.pace.give_way()
 
     def before_commit(self, written: Mapping[Table, Sequence[bytes]]) -> None:
         """Saves the before-images of these keys. The store calls it on the writing thread."""
@@ -125,15 +131,16 @@ class Scan:
 
     def _read(self, view: View, part: _TableScan, position: bytes) -> tuple[list[Row], bytes]:
         """Returns the rows after `position` as of the scan's commit, and the key up to which they are complete."""
-        rows = batch_after(view.txn.cursor(getattr(view.tables, part.name)), position)
+        rows = take_batch(rows_after(view.txn.cursor(getattr(view.tables, part.name)), position))
         while part.unsaved:
             with self._lock:
                 self._save_some()
         with self._lock:
             if self._error is not None:
                 raise self._error
-            saved = self._saved.batch_after(part.name, position)
-            end = min([part.last_key, *(batch[-1][0] for batch in (rows, saved) if batch)])
+            end = min(part.last_key, rows[-1][0]) if rows else part.last_key
+            if saved := self._saved.batch_after(part.name, position, end):
+                end = min(end, saved[-1][0])
             if not part.passes_left:
                 part.passed_key = end
         if changed := dict(saved[: bisect_right(saved, end, key=_KEY)]):
@@ -204,11 +211,12 @@ class _BeforeImages:
             cursor.putmulti(batch)
         return size
 
-    def batch_after(self, name: str, key: bytes) -> list[Row]:
+    def batch_after(self, name: str, key: bytes, end: bytes) -> list[Row]:
+        """Stops at the first row that reaches `end`. The writer waits meanwhile, so no more is read than is needed."""
         if self._env is None or name not in self._tables:
             return []
         with self._env.begin(self._tables[name]) as txn:
-            return batch_after(txn.cursor(), key)
+            return take_batch(_until(rows_after(txn.cursor(), key), end))
 
     def close(self) -> None:
         if self._env is not None:
@@ -225,3 +233,10 @@ class _BeforeImages:
                 max_dbs=len(TABLE_NAMES),
                 lib_version=LMDB_MAJOR,
             )
+
+
+def _until(rows: Iterator[Row], end: bytes) -> Iterator[Row]:
+    for row in rows:
+        yield row
+        if row[0] >= end:
+            return

@@ -84,9 +84,9 @@ class Node:
         self.directory = directory
         self.create(JOBS)
         self.machine.commit()
-        self.verifications = self.make(cpu_fraction=1.0)
+        self.verifications = self.make()
 
-    def make(self, cpu_fraction: float) -> Verifications:
+    def make(self) -> Verifications:
         return Verifications(
             node_id=1,
             members=lambda: self.members,
@@ -95,7 +95,6 @@ class Node:
             log=self.log,
             clock=StillClock(),
             background=self.background,
-            cpu_fraction=cpu_fraction,
         )
 
     def create(self, count: int) -> None:
@@ -326,7 +325,7 @@ def test_installing_a_snapshot_aborts_the_scan(node: Node, tmp_path: Path) -> No
     ended = threading.Event()
     node.verifications.close()
     node.background = Slow(ended.set, name="verify")
-    node.verifications = node.make(cpu_fraction=1.0)
+    node.verifications = node.make()
     node.verifications.start()
     assert reading.wait(DEADLINE_S)
     node.machine.install_snapshot(copy)
@@ -350,19 +349,6 @@ def test_a_scan_that_would_fill_the_disk_is_aborted_and_the_node_keeps_serving(
     assert view.state == state
     assert problem in view.problem
     assert node.verifications.problem == ""
-
-
-def test_throttling_does_not_change_the_hash(node: Node) -> None:
-    node.verify()
-    expected = node.hash
-    node.verifications.close()
-    ended = threading.Event()
-    node.background = ThreadBackground(ended.set, name="verify")
-    node.verifications = node.make(cpu_fraction=0.5)
-    node.verifications.start()
-    assert ended.wait(DEADLINE_S)
-    node.verifications.poll()
-    assert node.hash == expected
 
 
 @contextmanager

@@ -9,7 +9,6 @@ from tests.waiting import DEADLINE_S
 
 PROGRAM = f"""
 import os, signal
-from raftsched.store import pacing
 from raftsched.testing import LocalCluster
 
 def search():
@@ -18,10 +17,8 @@ def search():
         assert [found.id for found in cluster.client.list(text="4711")] == [job.id]
 
 search()
-pacing._pausing.acquire()
 if os.fork() == 0:
     signal.alarm({int(DEADLINE_S)})
-    assert not pacing._pausing.locked()
     search()
     os._exit(0)
 assert os.wait()[1] == 0

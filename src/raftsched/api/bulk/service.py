@@ -22,7 +22,7 @@ from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search import filters
 from raftsched.api.search.paging import Listing, Paging, decode_token, encode_token
-from raftsched.api.search.search_page import execution_progress, job_progress
+from raftsched.api.search.search_page import execution_progress, give_way_on_loop, job_progress
 from raftsched.api.search.search_thread import on_search_thread
 from raftsched.inputs.canonical import canonical_bytes
 from raftsched.inputs.validate import check_id, check_request_id, check_text
@@ -46,6 +46,7 @@ from raftsched.store.environment import View
 from raftsched.store.executions import replay_choices, superseded
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.jobs import counted_items
+from raftsched.store.pacing import PacedRead
 from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, execution_pb2, job_pb2
 
 # One page of a preview searches in up to PREVIEW_SLICES slices, each of about SLICE_COST microseconds. It yields to the
@@ -105,6 +106,7 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         on_thread = bulk_search.reads_payloads(action)
         slice_cost, cost_left = bulk_search.THREAD_COST if on_thread else SLICE_COST, PREVIEW_SLICES * SLICE_COST
         matches, items = Counter[bytes](), list[int]()
+        read = PacedRead(self._core.store.pace)
         while cost_left > 0:
             search = partial(self._preview_slice, action, position, slice_cost)
             page = await on_search_thread(search) if on_thread else search()
@@ -115,7 +117,8 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
             if not page.next:
                 break
             position = page.next
-            await asyncio.sleep(0)
+            if not on_thread:
+                await give_way_on_loop(read)
         else:
             response.next_page_token = encode_token(Listing.BULK_PREVIEW, scope, position, first_position)
             response.progress.CopyFrom(self._progress(action, position))

@@ -1,8 +1,8 @@
 """Runs one page of a filtered search on the event loop, with a bounded cost.
 
-The search proceeds in short slices, each in its own read transaction, and yields to the event loop between them. It
-therefore never delays worker heartbeats. A page that exhausts its budget ends early, possibly without items, and the
-client continues with the next page token.
+The search proceeds in short slices, each in its own read transaction, and yields to jobs between them
+(store/pacing.py). It therefore never delays worker heartbeats. A page that exhausts its budget ends early, possibly
+without items, and the client continues with the next page token.
 
 A search in payloads cannot keep its slices that short. Its page is a single slice, which runs on the search thread.
 """
@@ -10,6 +10,7 @@ A search in payloads cannot keep its slices that short. Its page is a single sli
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing
 from typing import Generic, TypeVar
 
 from google.protobuf.message import Message
@@ -19,6 +20,7 @@ from raftsched.state.queries.pages import PAGE_MAX_BYTES, Position
 from raftsched.state.queries.search.progress import Found, Progress
 from raftsched.store.environment import Store, View
 from raftsched.store.meta import id_gaps
+from raftsched.store.pacing import PacedRead
 from raftsched.v1 import job_pb2
 
 Item = TypeVar("Item", bound=Message)
@@ -69,13 +71,14 @@ class SearchPage(Generic[Item, Position]):
         """
         if on_thread:
             return await on_search_thread(lambda: self._fill_at_once(store, position))
+        read = PacedRead(store.pace)
         while True:
             with store.read() as view:
                 following = self._slice(view, position)
             if following is None or self._has_ended():
                 return following
             position = following
-            await asyncio.sleep(0)
+            await give_way_on_loop(read)
 
     def _fill_at_once(self, store: Store, start: Position) -> Position | None:
         has_ended = False
@@ -131,6 +134,13 @@ class SearchPage(Generic[Item, Position]):
 
     def _is_full(self) -> bool:
         return len(self.items) == self._limit or self._size_bytes >= PAGE_MAX_BYTES or self._cost >= PAGE_MAX_COST
+
+
+async def give_way_on_loop(read: PacedRead) -> None:
+    """Pauses between two slices of a search that runs on the event loop."""
+    with closing(read.pause()) as waits_s:
+        for wait_s in waits_s:
+            await asyncio.sleep(wait_s)
 
 
 def job_progress(store: Store, start: int, reached: int, end: int) -> job_pb2.SearchProgress:

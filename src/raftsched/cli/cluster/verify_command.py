@@ -28,6 +28,8 @@ _NODE_TIMEOUT_S = 3.0
 # A node that has not responded for this long is given up on. This is also how long nodes that have finished get to
 # learn each other's results.
 _SILENCE_S = 5.0
+# A busy node verifies five times as long as an idle one, and its machine may be three times as slow.
+_MOST_SLOWER = 15
 _DIVERGED, _RESTARTED, _UNFINISHED = "DIVERGED", "RESTARTED", "UNFINISHED"
 _NO_RESPONSE = "NO_ANSWER"
 _INTACT = "SAME"
@@ -153,12 +155,12 @@ def _give_up_on_unreachable(verdicts: Sequence[NodeVerdict], waited_s: float) ->
     """Gives up on nodes that this command cannot reach and whose results no peer has relayed.
 
     A corrupt node sends its peers no result, so waiting could last forever. The nodes have the same data, but may
-    differ in speed. So the timeout is three times as long as the slowest reachable node took to verify, plus a margin.
+    differ in speed and load. So the timeout is a multiple of the slowest reachable node's duration, plus a margin.
     """
     asked = [one for one in verdicts if one.dial_address]
     if any(one.verdict in {_UNFINISHED, "RUNNING"} for one in asked):
         return
-    if waited_s >= 2 * _SILENCE_S + 3 * max((one.duration_ms for one in asked), default=0) / 1000:
+    if waited_s >= 2 * _SILENCE_S + _MOST_SLOWER * max((one.duration_ms for one in asked), default=0) / 1000:
         for one in verdicts:
             if one.verdict == _UNFINISHED:
                 one.verdict, one.problem = _NO_RESPONSE, "It is unreachable, and has sent the other nodes no result."

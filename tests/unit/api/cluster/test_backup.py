@@ -3,7 +3,6 @@
 import asyncio
 import shutil
 import threading
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import grpc
@@ -86,11 +85,10 @@ async def test_the_scan_ends_even_if_the_call_is_cancelled_while_it_closes(tmp_p
     backups = Backups(core)
     first = backups.stream("ipv4:10.0.0.9:50000")
     assert await anext(first)
-    # Occupy every thread of the pool, so that closing has to wait.
+    # Occupy the backups' thread, so that closing has to wait.
     free = threading.Event()
     loop = asyncio.get_running_loop()
-    loop.set_default_executor(ThreadPoolExecutor(1))
-    busy = loop.run_in_executor(None, free.wait)
+    busy = loop.run_in_executor(backups._thread, free.wait)
     ending = asyncio.ensure_future(first.aclose())
     for _ in range(3):
         await asyncio.sleep(0)

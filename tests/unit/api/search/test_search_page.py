@@ -16,9 +16,11 @@ from raftsched.state.queries.search.progress import Progress
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.jobs import job_table
+from raftsched.store.pacing import PAUSE_RATIO
 from raftsched.v1.job_pb2 import Job, JobFilter
 from tests.soak import seeds
 from tests.unit.state.support.machines import Node
+from tests.unit.store.fake_node import FakeNode
 from tests.waiting import DEADLINE_S
 
 
@@ -71,3 +73,26 @@ async def test_slices_use_the_steps_that_were_read_ahead(node: Node) -> None:
     page = SearchPage(scan, current, limit=10, match_cost=search_page.SLICE_COST)
     assert await page.fill(node.store, 0) == created[9]
     assert ([job.id for job in page.items], starts) == (created[:10], [0, created[9]])
+
+
+async def test_a_search_on_the_event_loop_pauses_while_the_node_is_busy(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(search_page, "SLICE_COST", 1)
+    created, busy = list(node.create(5)), FakeNode()
+    node.machine.commit()
+    node.store.pace, sleep = busy.pace(), asyncio.sleep
+
+    def costly(view: View, job: int, job_row: bytes) -> Job:
+        busy.read_for(0.002)
+        return current(view, job, job_row)
+
+    async def pass_time(seconds: float) -> None:
+        busy.sleep(seconds)
+        await sleep(0)
+
+    monkeypatch.setattr(asyncio, "sleep", pass_time)
+    page = SearchPage(lambda view, at: jobs.by_id(view, JobFilter(), at), costly, limit=10)
+    assert await page.fill(node.store, 0) is None
+    assert [job.id for job in page.items] == created
+    assert busy.jobs_s >= 0.99 * PAUSE_RATIO * (busy.reads_s - 0.002)
