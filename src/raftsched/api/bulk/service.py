@@ -53,6 +53,8 @@ from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, execution_pb2, job_pb2
 # event loop between them. A search in payloads spends the same budget in larger slices, on a thread.
 PREVIEW_SLICES = 60
 SLICE_COST = 4_000
+# A preview's page also ends after this time, so that its pauses on a busy node do not exceed the caller's timeout.
+PREVIEW_LONGEST_S = 2.0
 EXAMPLES = 10
 # The maximum page size of ListBulkActions. It is low because an action can be large: it has its filter, and a list of
 # the items that it could not change.
@@ -106,7 +108,8 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         on_thread = bulk_search.reads_payloads(action)
         slice_cost, cost_left = bulk_search.THREAD_COST if on_thread else SLICE_COST, PREVIEW_SLICES * SLICE_COST
         matches, items = Counter[bytes](), list[int]()
-        read = PacedRead(self._core.store.pace)
+        read, clock = PacedRead(self._core.store.pace), asyncio.get_running_loop().time
+        end_s = clock() + PREVIEW_LONGEST_S
         while cost_left > 0:
             search = partial(self._preview_slice, action, position, slice_cost)
             page = await on_search_thread(search) if on_thread else search()
@@ -119,6 +122,8 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
             position = page.next
             if not on_thread:
                 await give_way_on_loop(read)
+            if clock() >= end_s:
+                cost_left = 0
         else:
             response.next_page_token = encode_token(Listing.BULK_PREVIEW, scope, position, first_position)
             response.progress.CopyFrom(self._progress(action, position))

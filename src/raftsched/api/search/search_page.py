@@ -33,6 +33,8 @@ PAGE_MAX_COST = 30_000
 PAGE_S = 0.03
 # The time limit does not end a page below this cost, so that a short search is complete in one page on any machine.
 PAGE_LEAST_COST = 8_000
+# After this time a page ends at any cost, so that its pauses on a busy node do not exceed the caller's timeout.
+PAGE_LONGEST_S = 1.0
 # A scan decodes rows in batches, and ends with its slice. So that the rest of a batch is not decoded in vain, the scan
 # continues within this budget, and leaves its progress reports to the next slices.
 READ_AHEAD_COST = 500
@@ -56,7 +58,7 @@ class SearchPage(Generic[Item, Position]):
     ) -> None:
         self._scan, self._make, self._limit, self._match_cost = scan, make, limit, match_cost
         self._clock = asyncio.get_running_loop().time
-        self._end_s = self._clock() + PAGE_S
+        self._began_s = self._clock()
         self._cost = self._size_bytes = 0
         self.items: list[Item] = []
         # The progress reports that were read ahead, from the position at which the last slice ended. They are valid
@@ -130,7 +132,8 @@ class SearchPage(Generic[Item, Position]):
             cost, wanted = cost + progress.cost, wanted - (progress.found is not None)
 
     def _has_ended(self) -> bool:
-        return self._is_full() or (self._cost >= PAGE_LEAST_COST and self._clock() >= self._end_s)
+        limit_s = PAGE_S if self._cost >= PAGE_LEAST_COST else PAGE_LONGEST_S
+        return self._is_full() or self._clock() - self._began_s >= limit_s
 
     def _is_full(self) -> bool:
         return len(self.items) == self._limit or self._size_bytes >= PAGE_MAX_BYTES or self._cost >= PAGE_MAX_COST

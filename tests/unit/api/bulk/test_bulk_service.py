@@ -284,3 +284,16 @@ async def test_a_replaced_workflow_runs_the_step_that_a_bulk_cancel_suppressed(
     await finish(api, client, await client.create_bulk_action(BulkKind.CANCEL_JOBS, handler="h"))
     assert run_all(api) == [("other", 3_600)]
     assert (await client.get_workflow(1)).state == "CANCELLED"
+
+
+async def test_a_slow_preview_ends_its_pages_early_and_counts_all(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(service, "PREVIEW_LONGEST_S", 0)
+    monkeypatch.setattr(service, "SLICE_COST", 100)
+    await client.create_many([JobSpec("h", every=3_600)] * 200)
+    fractions: list[float] = []
+    assert (
+        await client.preview_bulk_action(BulkKind.PAUSE_JOBS, handler="h", on_progress=fractions.append)
+    ).count == 200
+    assert len(fractions) > 1

@@ -26,7 +26,7 @@ from tests.waiting import DEADLINE_S
 
 @pytest.fixture
 def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
-    for name in ("SLICE_S", "READ_AHEAD_S", "PAGE_S"):
+    for name in ("SLICE_S", "READ_AHEAD_S", "PAGE_S", "PAGE_LONGEST_S"):
         monkeypatch.setattr(search_page, name, DEADLINE_S)
     made = Node(tmp_path)
     with closing(made.machine):
@@ -96,3 +96,18 @@ async def test_a_search_on_the_event_loop_pauses_while_the_node_is_busy(
     assert await page.fill(node.store, 0) is None
     assert [job.id for job in page.items] == created
     assert busy.jobs_s >= 0.99 * PAUSE_RATIO * (busy.reads_s - 0.002)
+
+
+@pytest.mark.parametrize("on_thread", [False, True])
+async def test_a_slow_page_ends_early_and_still_advances(
+    node: Node, monkeypatch: pytest.MonkeyPatch, on_thread: bool
+) -> None:
+    monkeypatch.setattr(search_page, "PAGE_LONGEST_S", 0)
+    monkeypatch.setattr(search_page, "SLICE_S", 0)
+    created, pages, position = list(node.create(5)), [], 0
+    node.machine.commit()
+    while position is not None and len(pages) < 20:
+        page = SearchPage(lambda view, at: jobs.by_id(view, JobFilter(), at), current, limit=10)
+        position = await page.fill(node.store, position, on_thread=on_thread)
+        pages.append([job.id for job in page.items])
+    assert [page for page in pages if page] == [[job] for job in created]
