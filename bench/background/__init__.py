@@ -1,0 +1,1 @@
+"""Measures what a backup, a verification, a search and a snapshot do to a node that has no CPU time to spare."""
