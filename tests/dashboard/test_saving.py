@@ -51,31 +51,88 @@ def test_set_a_limit_shows_the_one_that_exists(visitor: Visitor, shop: Shop, nam
     assert limits(shop, f"{name} inc") == [(f"{name} inc", 1, 0, 0, False)]
 
 
-def test_a_tenants_limit_starts_from_the_default(visitor: Visitor, shop: Shop, name: str) -> None:
-    shop.call("PUT", default := "limits/TENANT/*", concurrency=500, rate_per_s=200)
+def test_a_tenant_follows_the_default_where_the_user_types_nothing(visitor: Visitor, shop: Shop, name: str) -> None:
+    shop.call("PUT", default := "limits/TENANT/*", concurrency=500, rate_per_s=200, weight=3)
     try:
         visitor.open(shop.url, "limits")
         visitor.press("Set a limit")
-        concurrency = visitor.dialog.get_by_label("Concurrent executions")
-        expect(concurrency).to_have_value("")
+        rate = visitor.dialog.get_by_label("Executions per second")
+        expect(rate).to_have_attribute("placeholder", "No limit")
         visitor.dialog.get_by_label("Applies to").select_option("Tenant")
         visitor.fill("Name", name)
-        expect(concurrency).to_have_value("500")
-        visitor.sees("The default limit applies", within=visitor.dialog)
-        visitor.fill("Weight", "2")
-        shop.call("PUT", default, concurrency=400, rate_per_s=200)
-        save_in_vain(visitor, "Concurrent executions400")
+        expect(rate).to_have_attribute("placeholder", "As the default limit: 200")
+        visitor.sees("weight of 3 applies only to tenants without a limit", within=visitor.dialog)
+        visitor.fill("Concurrent executions", "2")
         visitor.confirm("Save")
-        assert limits(shop, name) == [(name, 400, 200, 200, False)]
-
-        visitor.press(f"Edit the limit on {name}")
-        visitor.fill("Concurrent executions", "")
-        shop.call("DELETE", f"limits/TENANT/{name}")
-        save_in_vain(visitor, "has been deleted")
-        visitor.confirm("Save")
-        assert limits(shop, name) == [(name, 0, 200, 200, False)]
+        assert limits(shop, name) == [(name, 2, 0, 0, False)]
     finally:
         shop.call("DELETE", default)
+
+
+@pytest.mark.parametrize(("burst", "then"), [(0, 1), (30, 30)])
+def test_a_burst_follows_the_rate_unless_it_was_chosen(
+    visitor: Visitor, shop: Shop, name: str, burst: int, then: int
+) -> None:
+    name = f"{name}-{burst}"
+    shop.call("PUT", f"limits/QUEUE/{name}", rate_per_s=100, burst=burst)
+    visitor.open(shop.url, "limits")
+    visitor.press(f"Edit the limit on {name}")
+    visitor.fill("Executions per second", "1")
+    visitor.confirm("Save")
+    assert limits(shop, name) == [(name, 0, 1, then, False)]
+
+
+def test_a_change_right_after_the_click_is_a_conflict(visitor: Visitor, shop: Shop, name: str) -> None:
+    def overtake(path: str, **theirs: Any) -> None:
+        def change_first(route: Route) -> None:
+            shop.call("PUT", path, **theirs)
+            route.continue_()
+
+        visitor.page.route(f"**/api/{path}", change_first, times=1)
+
+    visitor.expected_statuses.add(412)
+    visitor.open(shop.url, "limits")
+    visitor.press("Set a limit")
+    visitor.fill("Name", name)
+    visitor.fill("Concurrent executions", "3")
+    overtake(f"limits/QUEUE/{name}", rate_per_s=4)
+    save_in_vain(visitor, "Executions per second4")
+    visitor.confirm("Save")
+    assert limits(shop, name) == [(name, 3, 4, 4, False)]
+
+    shop.call("PUT", path := f"calendars/{name}", dates=["2040-01-01"])
+    visitor.open(shop.url, "calendars")
+    visitor.press(f"Edit {name}")
+    visitor.fill("Days", "2040-01-01 2040-05-05")
+    overtake(path, dates=["2040-01-01", "2040-06-06"])
+    save_in_vain(visitor, "Added 2040-06-06.")
+    visitor.confirm("Save")
+    assert shop.get(path)["dates"] == ["2040-01-01", "2040-05-05", "2040-06-06"]
+
+
+def test_a_calendar_that_was_deleted_meanwhile_is_saved_whole(visitor: Visitor, shop: Shop, name: str) -> None:
+    shop.call("PUT", path := f"calendars/{name}", dates=["2040-01-01"], windows=[WINDOW])
+    visitor.open(shop.url, "calendars")
+    visitor.press(f"Edit {name}")
+    visitor.fill("Days", "2040-01-01 2040-05-05")
+    shop.call("DELETE", path)
+    save_in_vain(visitor, "has been deleted", "Thu 1 Mar 2040, 09:00")
+    visitor.confirm("Save")
+    assert (shop.get(path)["dates"], shop.get(path)["windows"]) == (["2040-01-01", "2040-05-05"], [WINDOW])
+
+
+def test_days_take_ranges(visitor: Visitor, shop: Shop, name: str) -> None:
+    visitor.open(shop.url, "calendars")
+    visitor.press("Add a calendar")
+    visitor.fill("Name", name)
+    for wrong in ("2040-12-26/2040-12-24", "2041-02-27/2041-02-30", "2040-01-01/2060-01-01"):
+        visitor.fill("Days", wrong)
+        visitor.press("Save", visitor.dialog)
+        visitor.sees(f"Days: {wrong} is not a range", within=visitor.dialog)
+    visitor.fill("Days", "2040-02-28/2040-03-01\n2040-05-05\n2040-12-31 to 2041-01-01")
+    visitor.confirm("Save")
+    days = ["2040-02-28", "2040-02-29", "2040-03-01", "2040-05-05", "2040-12-31", "2041-01-01"]
+    assert shop.get(f"calendars/{name}")["dates"] == days
 
 
 def test_two_users_set_one_limit(visitor: Visitor, colleague: Visitor, shop: Shop, name: str) -> None:
@@ -144,19 +201,25 @@ def test_add_a_calendar_keeps_an_existing_calendar(visitor: Visitor, shop: Shop,
         assert (saved["dates"], saved["windows"]) == (dates, windows)
 
 
-def test_a_save_whose_response_was_lost_is_no_conflict(visitor: Visitor, shop: Shop, name: str) -> None:
+@pytest.mark.parametrize("theirs", [None, 7, 1], ids=["unchanged", "changed", "changed-back"])
+def test_a_save_whose_response_was_lost_is_stored(visitor: Visitor, shop: Shop, name: str, theirs: int | None) -> None:
     def lose_response(route: Route) -> None:
         route.fetch()
         route.abort()
 
+    name = f"{name}-{theirs}".lower()
+    shop.call("PUT", path := f"limits/QUEUE/{name}", concurrency=1)
     visitor.open(shop.url, "limits")
-    visitor.press("Set a limit")
-    visitor.fill("Name", name)
+    visitor.press(f"Edit the limit on {name}")
     visitor.fill("Concurrent executions", "2")
     visitor.page.route("**/api/limits/QUEUE/*", lose_response)
     visitor.press("Save", visitor.dialog)
     visitor.sees("No node responds", within=visitor.dialog)
     visitor.page.unroute_all()
+    if theirs:
+        shop.call("PUT", path, concurrency=theirs)
+    if theirs == 7:
+        save_in_vain(visitor, "Concurrent executions7")
     visitor.confirm("Save")
     assert limits(shop, name) == [(name, 2, 0, 0, False)]
 

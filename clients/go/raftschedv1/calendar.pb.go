@@ -31,7 +31,9 @@ type Calendar struct {
 	// Days as "2026-12-25", in the time zone of the schedule that uses the calendar. Up to 5,000.
 	Dates []string `protobuf:"bytes,3,rep,name=dates,proto3" json:"dates,omitempty"`
 	// Up to 1,000.
-	Windows       []*CalendarWindow `protobuf:"bytes,4,rep,name=windows,proto3" json:"windows,omitempty"`
+	Windows []*CalendarWindow `protobuf:"bytes,4,rep,name=windows,proto3" json:"windows,omitempty"`
+	// Changes with the days and windows; for expected_etag. Ignored in requests.
+	Etag          string `protobuf:"bytes,5,opt,name=etag,proto3" json:"etag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -94,6 +96,13 @@ func (x *Calendar) GetWindows() []*CalendarWindow {
 	return nil
 }
 
+func (x *Calendar) GetEtag() string {
+	if x != nil {
+		return x.Etag
+	}
+	return ""
+}
+
 // A window includes start and excludes end. It lasts at most 50 years.
 type CalendarWindow struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -151,7 +160,9 @@ type PutCalendarRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Calendar *Calendar              `protobuf:"bytes,1,opt,name=calendar,proto3" json:"calendar,omitempty"`
 	// Works like PauseJobRequest.request_id, scoped to the calendar. A repeated request gets the original response.
-	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	RequestId *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	// If set, the call fails with ABORTED unless the stored calendar has this etag. "" expects that there is none.
+	ExpectedEtag  *string `protobuf:"bytes,3,opt,name=expected_etag,json=expectedEtag,proto3,oneof" json:"expected_etag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -196,6 +207,13 @@ func (x *PutCalendarRequest) GetCalendar() *Calendar {
 func (x *PutCalendarRequest) GetRequestId() string {
 	if x != nil && x.RequestId != nil {
 		return *x.RequestId
+	}
+	return ""
+}
+
+func (x *PutCalendarRequest) GetExpectedEtag() string {
+	if x != nil && x.ExpectedEtag != nil {
+		return *x.ExpectedEtag
 	}
 	return ""
 }
@@ -497,7 +515,9 @@ type DeleteCalendarRequest struct {
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Name      string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// See PutCalendarRequest.request_id.
-	RequestId     *string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	RequestId *string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	// See PutCalendarRequest.expected_etag.
+	ExpectedEtag  *string `protobuf:"bytes,4,opt,name=expected_etag,json=expectedEtag,proto3,oneof" json:"expected_etag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -553,6 +573,13 @@ func (x *DeleteCalendarRequest) GetRequestId() string {
 	return ""
 }
 
+func (x *DeleteCalendarRequest) GetExpectedEtag() string {
+	if x != nil && x.ExpectedEtag != nil {
+		return *x.ExpectedEtag
+	}
+	return ""
+}
+
 type DeleteCalendarResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
@@ -601,20 +628,23 @@ var File_raftsched_v1_calendar_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_calendar_proto_rawDesc = "" +
 	"\n" +
-	"\x1braftsched/v1/calendar.proto\x12\fraftsched.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\x8a\x01\n" +
+	"\x1braftsched/v1/calendar.proto\x12\fraftsched.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\x9e\x01\n" +
 	"\bCalendar\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
 	"\x05dates\x18\x03 \x03(\tR\x05dates\x126\n" +
-	"\awindows\x18\x04 \x03(\v2\x1c.raftsched.v1.CalendarWindowR\awindows\"p\n" +
+	"\awindows\x18\x04 \x03(\v2\x1c.raftsched.v1.CalendarWindowR\awindows\x12\x12\n" +
+	"\x04etag\x18\x05 \x01(\tR\x04etag\"p\n" +
 	"\x0eCalendarWindow\x120\n" +
 	"\x05start\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05start\x12,\n" +
-	"\x03end\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x03end\"{\n" +
+	"\x03end\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x03end\"\xb7\x01\n" +
 	"\x12PutCalendarRequest\x122\n" +
 	"\bcalendar\x18\x01 \x01(\v2\x16.raftsched.v1.CalendarR\bcalendar\x12\"\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
-	"\v_request_id\"_\n" +
+	"request_id\x18\x02 \x01(\tH\x00R\trequestId\x88\x01\x01\x12(\n" +
+	"\rexpected_etag\x18\x03 \x01(\tH\x01R\fexpectedEtag\x88\x01\x01B\r\n" +
+	"\v_request_idB\x10\n" +
+	"\x0e_expected_etag\"_\n" +
 	"\x13PutCalendarResponse\x122\n" +
 	"\bcalendar\x18\x01 \x01(\v2\x16.raftsched.v1.CalendarR\bcalendar\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\"u\n" +
@@ -634,13 +664,15 @@ const file_raftsched_v1_calendar_proto_rawDesc = "" +
 	"\x15ListCalendarsResponse\x124\n" +
 	"\tcalendars\x18\x01 \x03(\v2\x16.raftsched.v1.CalendarR\tcalendars\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index\"|\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"\xb8\x01\n" +
 	"\x15DeleteCalendarRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\"\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
-	"\v_request_id\".\n" +
+	"request_id\x18\x03 \x01(\tH\x00R\trequestId\x88\x01\x01\x12(\n" +
+	"\rexpected_etag\x18\x04 \x01(\tH\x01R\fexpectedEtag\x88\x01\x01B\r\n" +
+	"\v_request_idB\x10\n" +
+	"\x0e_expected_etag\".\n" +
 	"\x16DeleteCalendarResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index2\xf0\x02\n" +
 	"\x0fCalendarService\x12R\n" +

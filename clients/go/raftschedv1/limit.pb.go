@@ -111,7 +111,9 @@ type Limit struct {
 	OpenCircuits uint32 `protobuf:"varint,13,opt,name=open_circuits,json=openCircuits,proto3" json:"open_circuits,omitempty"`
 	// For the handler "*" with a circuit breaker: the handlers whose breaker is open, at most 1,000, sorted by name.
 	// Ignored in requests.
-	OpenHandlers  []string `protobuf:"bytes,14,rep,name=open_handlers,json=openHandlers,proto3" json:"open_handlers,omitempty"`
+	OpenHandlers []string `protobuf:"bytes,14,rep,name=open_handlers,json=openHandlers,proto3" json:"open_handlers,omitempty"`
+	// Changes with the limit's settings; for expected_etag. Ignored in requests.
+	Etag          string `protobuf:"bytes,15,opt,name=etag,proto3" json:"etag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -237,12 +239,21 @@ func (x *Limit) GetOpenHandlers() []string {
 	return nil
 }
 
+func (x *Limit) GetEtag() string {
+	if x != nil {
+		return x.Etag
+	}
+	return ""
+}
+
 type PutLimitRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Limit *Limit                 `protobuf:"bytes,1,opt,name=limit,proto3" json:"limit,omitempty"`
 	// Works like PauseJobRequest.request_id, scoped to the limit. A repeated request returns the current limit, or an
 	// empty limit if it has been deleted.
-	RequestId     *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	RequestId *string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	// If set, the call fails with ABORTED unless the stored limit has this etag. "" expects that there is no such limit.
+	ExpectedEtag  *string `protobuf:"bytes,3,opt,name=expected_etag,json=expectedEtag,proto3,oneof" json:"expected_etag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -287,6 +298,13 @@ func (x *PutLimitRequest) GetLimit() *Limit {
 func (x *PutLimitRequest) GetRequestId() string {
 	if x != nil && x.RequestId != nil {
 		return *x.RequestId
+	}
+	return ""
+}
+
+func (x *PutLimitRequest) GetExpectedEtag() string {
+	if x != nil && x.ExpectedEtag != nil {
+		return *x.ExpectedEtag
 	}
 	return ""
 }
@@ -468,7 +486,9 @@ type DeleteLimitRequest struct {
 	Scope LimitScope             `protobuf:"varint,1,opt,name=scope,proto3,enum=raftsched.v1.LimitScope" json:"scope,omitempty"`
 	Name  string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// See PutLimitRequest.request_id.
-	RequestId     *string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	RequestId *string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3,oneof" json:"request_id,omitempty"`
+	// See PutLimitRequest.expected_etag.
+	ExpectedEtag  *string `protobuf:"bytes,4,opt,name=expected_etag,json=expectedEtag,proto3,oneof" json:"expected_etag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -520,6 +540,13 @@ func (x *DeleteLimitRequest) GetName() string {
 func (x *DeleteLimitRequest) GetRequestId() string {
 	if x != nil && x.RequestId != nil {
 		return *x.RequestId
+	}
+	return ""
+}
+
+func (x *DeleteLimitRequest) GetExpectedEtag() string {
+	if x != nil && x.ExpectedEtag != nil {
+		return *x.ExpectedEtag
 	}
 	return ""
 }
@@ -754,7 +781,7 @@ var File_raftsched_v1_limit_proto protoreflect.FileDescriptor
 
 const file_raftsched_v1_limit_proto_rawDesc = "" +
 	"\n" +
-	"\x18raftsched/v1/limit.proto\x12\fraftsched.v1\x1a\x16raftsched/v1/job.proto\"\xa4\x03\n" +
+	"\x18raftsched/v1/limit.proto\x12\fraftsched.v1\x1a\x16raftsched/v1/job.proto\"\xb8\x03\n" +
 	"\x05Limit\x12.\n" +
 	"\x05scope\x18\x01 \x01(\x0e2\x18.raftsched.v1.LimitScopeR\x05scope\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -771,12 +798,15 @@ const file_raftsched_v1_limit_proto_rawDesc = "" +
 	"\n" +
 	"is_default\x18\f \x01(\bR\tisDefault\x12#\n" +
 	"\ropen_circuits\x18\r \x01(\rR\fopenCircuits\x12#\n" +
-	"\ropen_handlers\x18\x0e \x03(\tR\fopenHandlers\"o\n" +
+	"\ropen_handlers\x18\x0e \x03(\tR\fopenHandlers\x12\x12\n" +
+	"\x04etag\x18\x0f \x01(\tR\x04etag\"\xab\x01\n" +
 	"\x0fPutLimitRequest\x12)\n" +
 	"\x05limit\x18\x01 \x01(\v2\x13.raftsched.v1.LimitR\x05limit\x12\"\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
-	"\v_request_id\"S\n" +
+	"request_id\x18\x02 \x01(\tH\x00R\trequestId\x88\x01\x01\x12(\n" +
+	"\rexpected_etag\x18\x03 \x01(\tH\x01R\fexpectedEtag\x88\x01\x01B\r\n" +
+	"\v_request_idB\x10\n" +
+	"\x0e_expected_etag\"S\n" +
 	"\x10PutLimitResponse\x12)\n" +
 	"\x05limit\x18\x01 \x01(\v2\x13.raftsched.v1.LimitR\x05limit\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\"~\n" +
@@ -788,13 +818,15 @@ const file_raftsched_v1_limit_proto_rawDesc = "" +
 	"\x12ListLimitsResponse\x12+\n" +
 	"\x06limits\x18\x01 \x03(\v2\x13.raftsched.v1.LimitR\x06limits\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index\"\x8b\x01\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"\xc7\x01\n" +
 	"\x12DeleteLimitRequest\x12.\n" +
 	"\x05scope\x18\x01 \x01(\x0e2\x18.raftsched.v1.LimitScopeR\x05scope\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\"\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\tH\x00R\trequestId\x88\x01\x01B\r\n" +
-	"\v_request_id\"+\n" +
+	"request_id\x18\x03 \x01(\tH\x00R\trequestId\x88\x01\x01\x12(\n" +
+	"\rexpected_etag\x18\x04 \x01(\tH\x01R\fexpectedEtag\x88\x01\x01B\r\n" +
+	"\v_request_idB\x10\n" +
+	"\x0e_expected_etag\"+\n" +
 	"\x13DeleteLimitResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\"\xbc\x01\n" +
 	"\x14CloseCircuitsRequest\x12\x1a\n" +

@@ -66,6 +66,7 @@ STOP_REASONS = 9  # A stopping handler's row says why its lease has ended.
 RETAKEN_NAMES = 9  # A job that runs again takes its name back. The same call under that name supersedes a dead letter.
 LOGGED_HEADS = 9  # A large store writes the heads of scattered jobs to a log, and to their pages later.
 RELEASED_DEAD_STEPS = 10  # An UPSTREAM_FAILED job is examined again when an upstream's expired result waits for it.
+CONDITIONAL_LIMITS = 10  # A change of a limit is rejected unless the limit has one of the command's etags.
 
 
 def require(needed: int, current: int, *, field: str) -> None:

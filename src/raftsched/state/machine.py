@@ -302,7 +302,7 @@ class Machine:
             if name in TIMESTAMPED and command.clock_epoch < context.rewind.epoch:
                 raise ClockUnsure("The cluster's clock was set back while the request was on its way; try again.")
             if name in conditional.OPERATIONS and command.etags:
-                apply = partial(conditional.apply_if_unchanged, command.etags, apply)
+                apply = partial(conditional.apply_if_unchanged, name, command.etags, apply)
             if recorded.action:
                 apply = partial(audit.apply_recorded, command, apply)
             if command.session:

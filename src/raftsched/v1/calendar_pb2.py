@@ -26,7 +26,7 @@ from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__
 from raftsched.v1 import job_pb2 as raftsched_dot_v1_dot_job__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1braftsched/v1/calendar.proto\x12\x0craftsched.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"i\n\x08\x43\x61lendar\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\r\n\x05\x64\x61tes\x18\x03 \x03(\t\x12-\n\x07windows\x18\x04 \x03(\x0b\x32\x1c.raftsched.v1.CalendarWindow\"d\n\x0e\x43\x61lendarWindow\x12)\n\x05start\x18\x01 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\'\n\x03\x65nd\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"f\n\x12PutCalendarRequest\x12(\n\x08\x63\x61lendar\x18\x01 \x01(\x0b\x32\x16.raftsched.v1.Calendar\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"N\n\x13PutCalendarResponse\x12(\n\x08\x63\x61lendar\x18\x01 \x01(\x0b\x32\x16.raftsched.v1.Calendar\x12\r\n\x05index\x18\x02 \x01(\x04\"^\n\x12GetCalendarRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\'\n\x04read\x18\x03 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"N\n\x13GetCalendarResponse\x12(\n\x08\x63\x61lendar\x18\x01 \x01(\x0b\x32\x16.raftsched.v1.Calendar\x12\r\n\x05index\x18\x02 \x01(\x04\"y\n\x14ListCalendarsRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12\'\n\x04read\x18\x04 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"j\n\x15ListCalendarsResponse\x12)\n\tcalendars\x18\x01 \x03(\x0b\x32\x16.raftsched.v1.Calendar\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\"`\n\x15\x44\x65leteCalendarRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x17\n\nrequest_id\x18\x03 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"\'\n\x16\x44\x65leteCalendarResponse\x12\r\n\x05index\x18\x01 \x01(\x04\x32\xf0\x02\n\x0f\x43\x61lendarService\x12R\n\x0bPutCalendar\x12 .raftsched.v1.PutCalendarRequest\x1a!.raftsched.v1.PutCalendarResponse\x12R\n\x0bGetCalendar\x12 .raftsched.v1.GetCalendarRequest\x1a!.raftsched.v1.GetCalendarResponse\x12X\n\rListCalendars\x12\".raftsched.v1.ListCalendarsRequest\x1a#.raftsched.v1.ListCalendarsResponse\x12[\n\x0e\x44\x65leteCalendar\x12#.raftsched.v1.DeleteCalendarRequest\x1a$.raftsched.v1.DeleteCalendarResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1braftsched/v1/calendar.proto\x12\x0craftsched.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"w\n\x08\x43\x61lendar\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\r\n\x05\x64\x61tes\x18\x03 \x03(\t\x12-\n\x07windows\x18\x04 \x03(\x0b\x32\x1c.raftsched.v1.CalendarWindow\x12\x0c\n\x04\x65tag\x18\x05 \x01(\t\"d\n\x0e\x43\x61lendarWindow\x12)\n\x05start\x18\x01 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\'\n\x03\x65nd\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\x94\x01\n\x12PutCalendarRequest\x12(\n\x08\x63\x61lendar\x18\x01 \x01(\x0b\x32\x16.raftsched.v1.Calendar\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x12\x1a\n\rexpected_etag\x18\x03 \x01(\tH\x01\x88\x01\x01\x42\r\n\x0b_request_idB\x10\n\x0e_expected_etag\"N\n\x13PutCalendarResponse\x12(\n\x08\x63\x61lendar\x18\x01 \x01(\x0b\x32\x16.raftsched.v1.Calendar\x12\r\n\x05index\x18\x02 \x01(\x04\"^\n\x12GetCalendarRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\'\n\x04read\x18\x03 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"N\n\x13GetCalendarResponse\x12(\n\x08\x63\x61lendar\x18\x01 \x01(\x0b\x32\x16.raftsched.v1.Calendar\x12\r\n\x05index\x18\x02 \x01(\x04\"y\n\x14ListCalendarsRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12\'\n\x04read\x18\x04 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"j\n\x15ListCalendarsResponse\x12)\n\tcalendars\x18\x01 \x03(\x0b\x32\x16.raftsched.v1.Calendar\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\"\x8e\x01\n\x15\x44\x65leteCalendarRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x17\n\nrequest_id\x18\x03 \x01(\tH\x00\x88\x01\x01\x12\x1a\n\rexpected_etag\x18\x04 \x01(\tH\x01\x88\x01\x01\x42\r\n\x0b_request_idB\x10\n\x0e_expected_etag\"\'\n\x16\x44\x65leteCalendarResponse\x12\r\n\x05index\x18\x01 \x01(\x04\x32\xf0\x02\n\x0f\x43\x61lendarService\x12R\n\x0bPutCalendar\x12 .raftsched.v1.PutCalendarRequest\x1a!.raftsched.v1.PutCalendarResponse\x12R\n\x0bGetCalendar\x12 .raftsched.v1.GetCalendarRequest\x1a!.raftsched.v1.GetCalendarResponse\x12X\n\rListCalendars\x12\".raftsched.v1.ListCalendarsRequest\x1a#.raftsched.v1.ListCalendarsResponse\x12[\n\x0e\x44\x65leteCalendar\x12#.raftsched.v1.DeleteCalendarRequest\x1a$.raftsched.v1.DeleteCalendarResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,25 +34,25 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftsched.v1.calendar_pb2',
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_CALENDAR']._serialized_start=102
-  _globals['_CALENDAR']._serialized_end=207
-  _globals['_CALENDARWINDOW']._serialized_start=209
-  _globals['_CALENDARWINDOW']._serialized_end=309
-  _globals['_PUTCALENDARREQUEST']._serialized_start=311
-  _globals['_PUTCALENDARREQUEST']._serialized_end=413
-  _globals['_PUTCALENDARRESPONSE']._serialized_start=415
-  _globals['_PUTCALENDARRESPONSE']._serialized_end=493
-  _globals['_GETCALENDARREQUEST']._serialized_start=495
-  _globals['_GETCALENDARREQUEST']._serialized_end=589
-  _globals['_GETCALENDARRESPONSE']._serialized_start=591
-  _globals['_GETCALENDARRESPONSE']._serialized_end=669
-  _globals['_LISTCALENDARSREQUEST']._serialized_start=671
-  _globals['_LISTCALENDARSREQUEST']._serialized_end=792
-  _globals['_LISTCALENDARSRESPONSE']._serialized_start=794
-  _globals['_LISTCALENDARSRESPONSE']._serialized_end=900
-  _globals['_DELETECALENDARREQUEST']._serialized_start=902
-  _globals['_DELETECALENDARREQUEST']._serialized_end=998
-  _globals['_DELETECALENDARRESPONSE']._serialized_start=1000
-  _globals['_DELETECALENDARRESPONSE']._serialized_end=1039
-  _globals['_CALENDARSERVICE']._serialized_start=1042
-  _globals['_CALENDARSERVICE']._serialized_end=1410
+  _globals['_CALENDAR']._serialized_end=221
+  _globals['_CALENDARWINDOW']._serialized_start=223
+  _globals['_CALENDARWINDOW']._serialized_end=323
+  _globals['_PUTCALENDARREQUEST']._serialized_start=326
+  _globals['_PUTCALENDARREQUEST']._serialized_end=474
+  _globals['_PUTCALENDARRESPONSE']._serialized_start=476
+  _globals['_PUTCALENDARRESPONSE']._serialized_end=554
+  _globals['_GETCALENDARREQUEST']._serialized_start=556
+  _globals['_GETCALENDARREQUEST']._serialized_end=650
+  _globals['_GETCALENDARRESPONSE']._serialized_start=652
+  _globals['_GETCALENDARRESPONSE']._serialized_end=730
+  _globals['_LISTCALENDARSREQUEST']._serialized_start=732
+  _globals['_LISTCALENDARSREQUEST']._serialized_end=853
+  _globals['_LISTCALENDARSRESPONSE']._serialized_start=855
+  _globals['_LISTCALENDARSRESPONSE']._serialized_end=961
+  _globals['_DELETECALENDARREQUEST']._serialized_start=964
+  _globals['_DELETECALENDARREQUEST']._serialized_end=1106
+  _globals['_DELETECALENDARRESPONSE']._serialized_start=1108
+  _globals['_DELETECALENDARRESPONSE']._serialized_end=1147
+  _globals['_CALENDARSERVICE']._serialized_start=1150
+  _globals['_CALENDARSERVICE']._serialized_end=1518
 # @@protoc_insertion_point(module_scope)

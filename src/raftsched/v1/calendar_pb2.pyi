@@ -8,16 +8,18 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Calendar(_message.Message):
-    __slots__ = ("namespace", "name", "dates", "windows")
+    __slots__ = ("namespace", "name", "dates", "windows", "etag")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     DATES_FIELD_NUMBER: _ClassVar[int]
     WINDOWS_FIELD_NUMBER: _ClassVar[int]
+    ETAG_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     name: str
     dates: _containers.RepeatedScalarFieldContainer[str]
     windows: _containers.RepeatedCompositeFieldContainer[CalendarWindow]
-    def __init__(self, namespace: _Optional[str] = ..., name: _Optional[str] = ..., dates: _Optional[_Iterable[str]] = ..., windows: _Optional[_Iterable[_Union[CalendarWindow, _Mapping]]] = ...) -> None: ...
+    etag: str
+    def __init__(self, namespace: _Optional[str] = ..., name: _Optional[str] = ..., dates: _Optional[_Iterable[str]] = ..., windows: _Optional[_Iterable[_Union[CalendarWindow, _Mapping]]] = ..., etag: _Optional[str] = ...) -> None: ...
 
 class CalendarWindow(_message.Message):
     __slots__ = ("start", "end")
@@ -28,12 +30,14 @@ class CalendarWindow(_message.Message):
     def __init__(self, start: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class PutCalendarRequest(_message.Message):
-    __slots__ = ("calendar", "request_id")
+    __slots__ = ("calendar", "request_id", "expected_etag")
     CALENDAR_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_ETAG_FIELD_NUMBER: _ClassVar[int]
     calendar: Calendar
     request_id: str
-    def __init__(self, calendar: _Optional[_Union[Calendar, _Mapping]] = ..., request_id: _Optional[str] = ...) -> None: ...
+    expected_etag: str
+    def __init__(self, calendar: _Optional[_Union[Calendar, _Mapping]] = ..., request_id: _Optional[str] = ..., expected_etag: _Optional[str] = ...) -> None: ...
 
 class PutCalendarResponse(_message.Message):
     __slots__ = ("calendar", "index")
@@ -84,14 +88,16 @@ class ListCalendarsResponse(_message.Message):
     def __init__(self, calendars: _Optional[_Iterable[_Union[Calendar, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ...) -> None: ...
 
 class DeleteCalendarRequest(_message.Message):
-    __slots__ = ("namespace", "name", "request_id")
+    __slots__ = ("namespace", "name", "request_id", "expected_etag")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_ETAG_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     name: str
     request_id: str
-    def __init__(self, namespace: _Optional[str] = ..., name: _Optional[str] = ..., request_id: _Optional[str] = ...) -> None: ...
+    expected_etag: str
+    def __init__(self, namespace: _Optional[str] = ..., name: _Optional[str] = ..., request_id: _Optional[str] = ..., expected_etag: _Optional[str] = ...) -> None: ...
 
 class DeleteCalendarResponse(_message.Message):
     __slots__ = ("index",)

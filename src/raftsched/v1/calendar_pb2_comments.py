@@ -9,7 +9,10 @@ COMMENTS = {
     'raftsched.v1.Calendar.name': '1–63 characters of [a-z0-9-].',
     'raftsched.v1.Calendar.dates': 'Days as "2026-12-25", in the time zone of the schedule that uses the calendar. Up to 5,000.',
     'raftsched.v1.Calendar.windows': 'Up to 1,000.',
+    'raftsched.v1.Calendar.etag': 'Changes with the days and windows; for expected_etag. Ignored in requests.',
     'raftsched.v1.CalendarWindow': 'A window includes start and excludes end. It lasts at most 50 years.',
     'raftsched.v1.PutCalendarRequest.request_id': 'Works like PauseJobRequest.request_id, scoped to the calendar. A repeated request gets the original response.',
+    'raftsched.v1.PutCalendarRequest.expected_etag': 'If set, the call fails with ABORTED unless the stored calendar has this etag. "" expects that there is none.',
     'raftsched.v1.DeleteCalendarRequest.request_id': 'See PutCalendarRequest.request_id.',
+    'raftsched.v1.DeleteCalendarRequest.expected_etag': 'See PutCalendarRequest.expected_etag.',
 }

@@ -25,33 +25,33 @@ _sym_db = _symbol_database.Default()
 from raftsched.v1 import job_pb2 as raftsched_dot_v1_dot_job__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18raftsched/v1/limit.proto\x12\x0craftsched.v1\x1a\x16raftsched/v1/job.proto\"\x9a\x02\n\x05Limit\x12\'\n\x05scope\x18\x01 \x01(\x0e\x32\x18.raftsched.v1.LimitScope\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x13\n\x0b\x63oncurrency\x18\x03 \x01(\r\x12\x12\n\nrate_per_s\x18\x04 \x01(\x01\x12\r\n\x05\x62urst\x18\x05 \x01(\r\x12\x0e\n\x06weight\x18\x06 \x01(\r\x12\x17\n\x0f\x63ircuit_breaker\x18\x07 \x01(\x08\x12\x16\n\x0eignore_streaks\x18\x08 \x01(\x08\x12\x0e\n\x06leased\x18\n \x01(\x04\x12\x0f\n\x07warning\x18\x0b \x01(\t\x12\x12\n\nis_default\x18\x0c \x01(\x08\x12\x15\n\ropen_circuits\x18\r \x01(\r\x12\x15\n\ropen_handlers\x18\x0e \x03(\t\"]\n\x0fPutLimitRequest\x12\"\n\x05limit\x18\x01 \x01(\x0b\x32\x13.raftsched.v1.Limit\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"E\n\x10PutLimitResponse\x12\"\n\x05limit\x18\x01 \x01(\x0b\x32\x13.raftsched.v1.Limit\x12\r\n\x05index\x18\x02 \x01(\x04\"c\n\x11ListLimitsRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\x12\'\n\x04read\x18\x03 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"a\n\x12ListLimitsResponse\x12#\n\x06limits\x18\x01 \x03(\x0b\x32\x13.raftsched.v1.Limit\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\"s\n\x12\x44\x65leteLimitRequest\x12\'\n\x05scope\x18\x01 \x01(\x0e\x32\x18.raftsched.v1.LimitScope\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x17\n\nrequest_id\x18\x03 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"$\n\x13\x44\x65leteLimitResponse\x12\r\n\x05index\x18\x01 \x01(\x04\"\x91\x01\n\x14\x43loseCircuitsRequest\x12\x11\n\x07handler\x18\x01 \x01(\tH\x00\x12\x0f\n\x05queue\x18\x02 \x01(\tH\x00\x12\x10\n\x06tenant\x18\x03 \x01(\tH\x00\x12\x10\n\x06worker\x18\x04 \x01(\tH\x00\x12\x17\n\nrequest_id\x18\x05 \x01(\tH\x01\x88\x01\x01\x42\t\n\x07subjectB\r\n\x0b_request_id\"F\n\x15\x43loseCircuitsResponse\x12\x13\n\x06\x63losed\x18\x01 \x01(\rH\x00\x88\x01\x01\x12\r\n\x05index\x18\x02 \x01(\x04\x42\t\n\x07_closed*q\n\nLimitScope\x12\x1b\n\x17LIMIT_SCOPE_UNSPECIFIED\x10\x00\x12\x15\n\x11LIMIT_SCOPE_QUEUE\x10\x01\x12\x16\n\x12LIMIT_SCOPE_TENANT\x10\x02\x12\x17\n\x13LIMIT_SCOPE_HANDLER\x10\x03\x32\xd8\x02\n\x0cLimitService\x12I\n\x08PutLimit\x12\x1d.raftsched.v1.PutLimitRequest\x1a\x1e.raftsched.v1.PutLimitResponse\x12O\n\nListLimits\x12\x1f.raftsched.v1.ListLimitsRequest\x1a .raftsched.v1.ListLimitsResponse\x12R\n\x0b\x44\x65leteLimit\x12 .raftsched.v1.DeleteLimitRequest\x1a!.raftsched.v1.DeleteLimitResponse\x12X\n\rCloseCircuits\x12\".raftsched.v1.CloseCircuitsRequest\x1a#.raftsched.v1.CloseCircuitsResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18raftsched/v1/limit.proto\x12\x0craftsched.v1\x1a\x16raftsched/v1/job.proto\"\xa8\x02\n\x05Limit\x12\'\n\x05scope\x18\x01 \x01(\x0e\x32\x18.raftsched.v1.LimitScope\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x13\n\x0b\x63oncurrency\x18\x03 \x01(\r\x12\x12\n\nrate_per_s\x18\x04 \x01(\x01\x12\r\n\x05\x62urst\x18\x05 \x01(\r\x12\x0e\n\x06weight\x18\x06 \x01(\r\x12\x17\n\x0f\x63ircuit_breaker\x18\x07 \x01(\x08\x12\x16\n\x0eignore_streaks\x18\x08 \x01(\x08\x12\x0e\n\x06leased\x18\n \x01(\x04\x12\x0f\n\x07warning\x18\x0b \x01(\t\x12\x12\n\nis_default\x18\x0c \x01(\x08\x12\x15\n\ropen_circuits\x18\r \x01(\r\x12\x15\n\ropen_handlers\x18\x0e \x03(\t\x12\x0c\n\x04\x65tag\x18\x0f \x01(\t\"\x8b\x01\n\x0fPutLimitRequest\x12\"\n\x05limit\x18\x01 \x01(\x0b\x32\x13.raftsched.v1.Limit\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x12\x1a\n\rexpected_etag\x18\x03 \x01(\tH\x01\x88\x01\x01\x42\r\n\x0b_request_idB\x10\n\x0e_expected_etag\"E\n\x10PutLimitResponse\x12\"\n\x05limit\x18\x01 \x01(\x0b\x32\x13.raftsched.v1.Limit\x12\r\n\x05index\x18\x02 \x01(\x04\"c\n\x11ListLimitsRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\x12\'\n\x04read\x18\x03 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"a\n\x12ListLimitsResponse\x12#\n\x06limits\x18\x01 \x03(\x0b\x32\x13.raftsched.v1.Limit\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\"\xa1\x01\n\x12\x44\x65leteLimitRequest\x12\'\n\x05scope\x18\x01 \x01(\x0e\x32\x18.raftsched.v1.LimitScope\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x17\n\nrequest_id\x18\x03 \x01(\tH\x00\x88\x01\x01\x12\x1a\n\rexpected_etag\x18\x04 \x01(\tH\x01\x88\x01\x01\x42\r\n\x0b_request_idB\x10\n\x0e_expected_etag\"$\n\x13\x44\x65leteLimitResponse\x12\r\n\x05index\x18\x01 \x01(\x04\"\x91\x01\n\x14\x43loseCircuitsRequest\x12\x11\n\x07handler\x18\x01 \x01(\tH\x00\x12\x0f\n\x05queue\x18\x02 \x01(\tH\x00\x12\x10\n\x06tenant\x18\x03 \x01(\tH\x00\x12\x10\n\x06worker\x18\x04 \x01(\tH\x00\x12\x17\n\nrequest_id\x18\x05 \x01(\tH\x01\x88\x01\x01\x42\t\n\x07subjectB\r\n\x0b_request_id\"F\n\x15\x43loseCircuitsResponse\x12\x13\n\x06\x63losed\x18\x01 \x01(\rH\x00\x88\x01\x01\x12\r\n\x05index\x18\x02 \x01(\x04\x42\t\n\x07_closed*q\n\nLimitScope\x12\x1b\n\x17LIMIT_SCOPE_UNSPECIFIED\x10\x00\x12\x15\n\x11LIMIT_SCOPE_QUEUE\x10\x01\x12\x16\n\x12LIMIT_SCOPE_TENANT\x10\x02\x12\x17\n\x13LIMIT_SCOPE_HANDLER\x10\x03\x32\xd8\x02\n\x0cLimitService\x12I\n\x08PutLimit\x12\x1d.raftsched.v1.PutLimitRequest\x1a\x1e.raftsched.v1.PutLimitResponse\x12O\n\nListLimits\x12\x1f.raftsched.v1.ListLimitsRequest\x1a .raftsched.v1.ListLimitsResponse\x12R\n\x0b\x44\x65leteLimit\x12 .raftsched.v1.DeleteLimitRequest\x1a!.raftsched.v1.DeleteLimitResponse\x12X\n\rCloseCircuits\x12\".raftsched.v1.CloseCircuitsRequest\x1a#.raftsched.v1.CloseCircuitsResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftsched.v1.limit_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_LIMITSCOPE']._serialized_start=1092
-  _globals['_LIMITSCOPE']._serialized_end=1205
+  _globals['_LIMITSCOPE']._serialized_start=1200
+  _globals['_LIMITSCOPE']._serialized_end=1313
   _globals['_LIMIT']._serialized_start=67
-  _globals['_LIMIT']._serialized_end=349
-  _globals['_PUTLIMITREQUEST']._serialized_start=351
-  _globals['_PUTLIMITREQUEST']._serialized_end=444
-  _globals['_PUTLIMITRESPONSE']._serialized_start=446
-  _globals['_PUTLIMITRESPONSE']._serialized_end=515
-  _globals['_LISTLIMITSREQUEST']._serialized_start=517
-  _globals['_LISTLIMITSREQUEST']._serialized_end=616
-  _globals['_LISTLIMITSRESPONSE']._serialized_start=618
-  _globals['_LISTLIMITSRESPONSE']._serialized_end=715
-  _globals['_DELETELIMITREQUEST']._serialized_start=717
-  _globals['_DELETELIMITREQUEST']._serialized_end=832
-  _globals['_DELETELIMITRESPONSE']._serialized_start=834
-  _globals['_DELETELIMITRESPONSE']._serialized_end=870
-  _globals['_CLOSECIRCUITSREQUEST']._serialized_start=873
-  _globals['_CLOSECIRCUITSREQUEST']._serialized_end=1018
-  _globals['_CLOSECIRCUITSRESPONSE']._serialized_start=1020
-  _globals['_CLOSECIRCUITSRESPONSE']._serialized_end=1090
-  _globals['_LIMITSERVICE']._serialized_start=1208
-  _globals['_LIMITSERVICE']._serialized_end=1552
+  _globals['_LIMIT']._serialized_end=363
+  _globals['_PUTLIMITREQUEST']._serialized_start=366
+  _globals['_PUTLIMITREQUEST']._serialized_end=505
+  _globals['_PUTLIMITRESPONSE']._serialized_start=507
+  _globals['_PUTLIMITRESPONSE']._serialized_end=576
+  _globals['_LISTLIMITSREQUEST']._serialized_start=578
+  _globals['_LISTLIMITSREQUEST']._serialized_end=677
+  _globals['_LISTLIMITSRESPONSE']._serialized_start=679
+  _globals['_LISTLIMITSRESPONSE']._serialized_end=776
+  _globals['_DELETELIMITREQUEST']._serialized_start=779
+  _globals['_DELETELIMITREQUEST']._serialized_end=940
+  _globals['_DELETELIMITRESPONSE']._serialized_start=942
+  _globals['_DELETELIMITRESPONSE']._serialized_end=978
+  _globals['_CLOSECIRCUITSREQUEST']._serialized_start=981
+  _globals['_CLOSECIRCUITSREQUEST']._serialized_end=1126
+  _globals['_CLOSECIRCUITSRESPONSE']._serialized_start=1128
+  _globals['_CLOSECIRCUITSRESPONSE']._serialized_end=1198
+  _globals['_LIMITSERVICE']._serialized_start=1316
+  _globals['_LIMITSERVICE']._serialized_end=1660
 # @@protoc_insertion_point(module_scope)

@@ -19,7 +19,7 @@ LIMIT_SCOPE_TENANT: LimitScope
 LIMIT_SCOPE_HANDLER: LimitScope
 
 class Limit(_message.Message):
-    __slots__ = ("scope", "name", "concurrency", "rate_per_s", "burst", "weight", "circuit_breaker", "ignore_streaks", "leased", "warning", "is_default", "open_circuits", "open_handlers")
+    __slots__ = ("scope", "name", "concurrency", "rate_per_s", "burst", "weight", "circuit_breaker", "ignore_streaks", "leased", "warning", "is_default", "open_circuits", "open_handlers", "etag")
     SCOPE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONCURRENCY_FIELD_NUMBER: _ClassVar[int]
@@ -33,6 +33,7 @@ class Limit(_message.Message):
     IS_DEFAULT_FIELD_NUMBER: _ClassVar[int]
     OPEN_CIRCUITS_FIELD_NUMBER: _ClassVar[int]
     OPEN_HANDLERS_FIELD_NUMBER: _ClassVar[int]
+    ETAG_FIELD_NUMBER: _ClassVar[int]
     scope: LimitScope
     name: str
     concurrency: int
@@ -46,15 +47,18 @@ class Limit(_message.Message):
     is_default: bool
     open_circuits: int
     open_handlers: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, scope: _Optional[_Union[LimitScope, str]] = ..., name: _Optional[str] = ..., concurrency: _Optional[int] = ..., rate_per_s: _Optional[float] = ..., burst: _Optional[int] = ..., weight: _Optional[int] = ..., circuit_breaker: bool = ..., ignore_streaks: bool = ..., leased: _Optional[int] = ..., warning: _Optional[str] = ..., is_default: bool = ..., open_circuits: _Optional[int] = ..., open_handlers: _Optional[_Iterable[str]] = ...) -> None: ...
+    etag: str
+    def __init__(self, scope: _Optional[_Union[LimitScope, str]] = ..., name: _Optional[str] = ..., concurrency: _Optional[int] = ..., rate_per_s: _Optional[float] = ..., burst: _Optional[int] = ..., weight: _Optional[int] = ..., circuit_breaker: bool = ..., ignore_streaks: bool = ..., leased: _Optional[int] = ..., warning: _Optional[str] = ..., is_default: bool = ..., open_circuits: _Optional[int] = ..., open_handlers: _Optional[_Iterable[str]] = ..., etag: _Optional[str] = ...) -> None: ...
 
 class PutLimitRequest(_message.Message):
-    __slots__ = ("limit", "request_id")
+    __slots__ = ("limit", "request_id", "expected_etag")
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_ETAG_FIELD_NUMBER: _ClassVar[int]
     limit: Limit
     request_id: str
-    def __init__(self, limit: _Optional[_Union[Limit, _Mapping]] = ..., request_id: _Optional[str] = ...) -> None: ...
+    expected_etag: str
+    def __init__(self, limit: _Optional[_Union[Limit, _Mapping]] = ..., request_id: _Optional[str] = ..., expected_etag: _Optional[str] = ...) -> None: ...
 
 class PutLimitResponse(_message.Message):
     __slots__ = ("limit", "index")
@@ -85,14 +89,16 @@ class ListLimitsResponse(_message.Message):
     def __init__(self, limits: _Optional[_Iterable[_Union[Limit, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ...) -> None: ...
 
 class DeleteLimitRequest(_message.Message):
-    __slots__ = ("scope", "name", "request_id")
+    __slots__ = ("scope", "name", "request_id", "expected_etag")
     SCOPE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_ETAG_FIELD_NUMBER: _ClassVar[int]
     scope: LimitScope
     name: str
     request_id: str
-    def __init__(self, scope: _Optional[_Union[LimitScope, str]] = ..., name: _Optional[str] = ..., request_id: _Optional[str] = ...) -> None: ...
+    expected_etag: str
+    def __init__(self, scope: _Optional[_Union[LimitScope, str]] = ..., name: _Optional[str] = ..., request_id: _Optional[str] = ..., expected_etag: _Optional[str] = ...) -> None: ...
 
 class DeleteLimitResponse(_message.Message):
     __slots__ = ("index",)

@@ -102,6 +102,10 @@ def _read_headers(message: Any, route: Route, request: web.Request) -> None:
         # header Last-Event-ID has the position that the browser has reached, so it overrides `after_index`.
         message.ClearField("after_index")
         set_path(message, fields_along(message.DESCRIPTOR, "after_index"), last, ("Last-Event-ID",))
+    if route.takes("expected_etag") and (etags := wanted_etags(request)):
+        if len(etags) > 1:
+            raise invalid(("If-Match",), "takes only one etag in this call")
+        set_path(message, fields_along(message.DESCRIPTOR, "expected_etag"), etags[0], ("If-Match",))
     header = HEADER_OF_FIELD["request_id"]
     for key in map(_unquoted, request.headers.getall(header, ())):
         if route.takes("request_id"):

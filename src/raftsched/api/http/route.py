@@ -15,7 +15,12 @@ from raftsched.v1.access_pb2 import ROLE_VIEWER
 
 _VARIABLE = re.compile(r"\{(\w+)(?:=([\w.]+))?\}")
 # The request fields that an HTTP header can set.
-HEADER_OF_FIELD = {"request_id": "Idempotency-Key", "etag": "If-Match", "after_index": "Last-Event-ID"}
+HEADER_OF_FIELD = {
+    "request_id": "Idempotency-Key",
+    "etag": "If-Match",
+    "expected_etag": "If-Match",
+    "after_index": "Last-Event-ID",
+}
 
 
 @dataclass(frozen=True)

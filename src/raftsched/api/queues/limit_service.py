@@ -20,13 +20,16 @@ from raftsched.api.search.paging import (
 from raftsched.inputs import validate
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
-from raftsched.model.errors import InvalidField
+from raftsched.model.errors import EtagMismatch, InvalidField
+from raftsched.state.commands.put_limit import LIMIT_CHANGED
 from raftsched.state.queries.circuits import open_handlers
 from raftsched.state.queries.limits import LimitRecord, get_limit, list_limits
-from raftsched.state.results import CircuitsClosed, LimitStored
+from raftsched.state.results import CircuitsClosed, LimitStored, Result
+from raftsched.state.rules.requests.request_ids import was_applied
 from raftsched.state.scheduler.limits import ALL_HANDLERS_KEY, DEFAULT_KEY
 from raftsched.store import keys
 from raftsched.store.environment import View
+from raftsched.store.queues.limit_rows import etag_of
 from raftsched.v1 import job_pb2, limit_pb2, limit_pb2_grpc
 
 _TENANT = limit_pb2.LIMIT_SCOPE_TENANT
@@ -57,7 +60,7 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
     async def PutLimit(self, request: limit_pb2.PutLimitRequest, context: RpcContext) -> limit_pb2.PutLimitResponse:
         command = put_command(request.limit)
         put = command_pb2.Command(put_limit=command, once=once(request, "limit", command.scope, command.name))
-        stored = await self._gate.submit(put, context)
+        stored = await self._submit(put, command.scope, command.name, request, context)
         if isinstance(stored, LimitStored):
             record = LimitRecord(command.scope, command.name, stored.row, stored.leased)
             with self._gate.core.store.read() as view:
@@ -99,8 +102,33 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
         _check_name(request.scope, request.name, "")
         command = command_pb2.DeleteLimit(scope=request.scope, name=request.name)
         delete = command_pb2.Command(delete_limit=command, once=once(request, "limit", request.scope, request.name))
-        await self._gate.submit(delete, context)
+        await self._submit(delete, request.scope, request.name, request, context)
         return limit_pb2.DeleteLimitResponse(index=self._gate.response_index)
+
+    async def _submit(
+        self,
+        command: command_pb2.Command,
+        scope: int,
+        name: str,
+        request: limit_pb2.PutLimitRequest | limit_pb2.DeleteLimitRequest,
+        context: RpcContext,
+    ) -> Result:
+        """Submits a change under the request's `expected_etag`. Raises EtagMismatch.
+
+        The state machine checks the etag atomically with the change. Until an upgrade has raised the level, only the
+        check here holds.
+        """
+
+        def is_expected(view: View) -> bool:
+            stored = get_limit(view, self._gate.core.machine.leased_under, scope, name)
+            is_repeat = command.HasField("once") and was_applied(view, command.once)
+            return is_repeat or etag_of(stored.row if stored else None) == request.expected_etag
+
+        if request.HasField("expected_etag"):
+            command.etags.append(request.expected_etag)
+            if not await self._gate.read(is_expected, job_pb2.ReadOptions(linearizable=True), context):
+                raise EtagMismatch(LIMIT_CHANGED, field="expected_etag")
+        return await self._gate.submit(command, context)
 
     async def CloseCircuits(
         self, request: limit_pb2.CloseCircuitsRequest, context: RpcContext
@@ -187,6 +215,7 @@ def _message(record: LimitRecord, open_circuits: int) -> limit_pb2.Limit:
         circuit_breaker=row.circuit_breaker,
         ignore_streaks=row.ignore_streaks,
         open_circuits=open_circuits,
+        etag=etag_of(row),
     )
 
 

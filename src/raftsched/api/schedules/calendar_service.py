@@ -4,6 +4,7 @@ A calendar is a named set of days and time windows, such as holidays. A cron sch
 ticks inside the calendar, or moves them to the next day that the calendar does not cover.
 """
 
+import hashlib
 from collections.abc import Callable
 
 from raftsched.api.calls.grpc_types import RpcContext
@@ -15,7 +16,7 @@ from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.calendars import day_number
-from raftsched.model.errors import CalendarChanged, CalendarNotFound, InvalidField
+from raftsched.model.errors import CalendarChanged, CalendarNotFound, EtagMismatch, InvalidField
 from raftsched.state.queries.calendars import get_calendar, list_calendars
 from raftsched.state.rules.requests.request_ids import was_applied
 from raftsched.store.jobs.calendar_rows import CalendarRecord
@@ -45,8 +46,8 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
             put = command_pb2.PutCalendar(calendar=serialized, replaced=stored.version if stored is not None else 0)
             return command_pb2.Command(put_calendar=put, once=named)
 
-        await self._change(calendar.namespace, calendar.name, command, named, context)
-        return calendar_pb2.PutCalendarResponse(calendar=calendar, index=self._gate.response_index)
+        await self._change(calendar.namespace, calendar.name, command, named, request, context)
+        return calendar_pb2.PutCalendarResponse(calendar=_with_etag(calendar), index=self._gate.response_index)
 
     async def GetCalendar(
         self, request: calendar_pb2.GetCalendarRequest, context: RpcContext
@@ -58,7 +59,9 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
             record = get_calendar(view, namespace, request.name)
             if record is None:
                 raise CalendarNotFound(namespace=namespace, calendar=request.name)
-            return calendar_pb2.GetCalendarResponse(calendar=record.message, index=view.state().applied_index)
+            return calendar_pb2.GetCalendarResponse(
+                calendar=_with_etag(record.message), index=view.state().applied_index
+            )
 
     async def ListCalendars(
         self, request: calendar_pb2.ListCalendarsRequest, context: RpcContext
@@ -70,7 +73,7 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
         with self._core.store.read() as view:
             page = list_calendars(view, namespace, after=after, limit=limit)
             return calendar_pb2.ListCalendarsResponse(
-                calendars=[record.message for record in page.items],
+                calendars=[_with_etag(record.message) for record in page.items],
                 next_page_token=encode_text_token(Listing.CALENDARS, scope, page.next) if page.next else "",
                 index=view.state().applied_index,
             )
@@ -88,7 +91,7 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
             delete = command_pb2.DeleteCalendar(namespace=namespace, name=request.name, replaced=stored.version)
             return command_pb2.Command(delete_calendar=delete, once=named)
 
-        await self._change(namespace, request.name, command, named, context)
+        await self._change(namespace, request.name, command, named, request, context)
         return calendar_pb2.DeleteCalendarResponse(index=self._gate.response_index)
 
     async def _change(
@@ -97,12 +100,13 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
         name: str,
         command: Callable[[CalendarRecord | None], command_pb2.Command],
         named: command_pb2.Once | None,
+        request: calendar_pb2.PutCalendarRequest | calendar_pb2.DeleteCalendarRequest,
         context: RpcContext,
     ) -> None:
         """Reads the calendar, builds a command from it, and submits that. Retries if the calendar has changed in
         between.
 
-        Does nothing if the request has already been applied.
+        Does nothing if the request has already been applied. Raises EtagMismatch.
         """
         for left in reversed(range(ROUNDS)):
             await self._gate.wait_readable(_LINEARIZABLE, context)
@@ -110,6 +114,8 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
                 if named is not None and was_applied(view, named):
                     return
                 stored = get_calendar(view, namespace, name)
+            if request.HasField("expected_etag") and request.expected_etag != (_etag(stored.message) if stored else ""):
+                raise EtagMismatch("The calendar has changed since it was read; read it again.", field="expected_etag")
             try:
                 await self._gate.submit(command(stored), context)
             except CalendarChanged:
@@ -117,6 +123,16 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
                     raise
             else:
                 return
+
+
+def _etag(calendar: calendar_pb2.Calendar) -> str:
+    return hashlib.blake2b(calendar.SerializeToString(deterministic=True), digest_size=8).hexdigest()
+
+
+def _with_etag(calendar: calendar_pb2.Calendar) -> calendar_pb2.Calendar:
+    shown = calendar_pb2.Calendar(etag=_etag(calendar))
+    shown.MergeFrom(calendar)
+    return shown
 
 
 def checked_calendar(given: calendar_pb2.Calendar) -> calendar_pb2.Calendar:

@@ -8,6 +8,10 @@ import { currentUser } from "./rights.js";
 // These statuses leave open whether the change was made, by this request or by an earlier one with the same key.
 const UNDECIDED = [401, 408, 499];
 
+// These changes set a state, so a repeat does no harm. Each gets a new key: under the old one, the cluster would skip it
+// even though somebody else has changed that state since.
+const SETS_STATE = /^(PUT|PATCH) |^DELETE \/api\/(limits|calendars)\/|:(pause|resume|close)$/;
+
 /** The latest change whose outcome is unknown. If the user submits it again, it reuses its idempotency key. */
 let unconfirmed = { content: "", key: "" };
 /** The tag of the latest confirmed change. The next key releases it, so that the cluster can forget it. */
@@ -25,7 +29,8 @@ function newTag() {
  */
 export async function change(endpoint, request, workMs) {
   const content = JSON.stringify([endpoint, request]);
-  if (content !== unconfirmed.content) unconfirmed = { content, key: `auto.${newTag()}.${confirmedTag}` };
+  if (content !== unconfirmed.content || SETS_STATE.test(endpoint))
+    unconfirmed = { content, key: `auto.${newTag()}.${confirmedTag}` };
   const { key } = unconfirmed;
   // If a proxy has authenticated the user, a Raftsched-Caller header would put "dashboard" before the user's name in
   // the audit trail.

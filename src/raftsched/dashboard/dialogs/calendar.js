@@ -2,12 +2,13 @@
 
 import { change } from "../api/change.js";
 import { asProblem, call, latestItems, MAX_PAGE_SIZE, Problem } from "../api/client.js";
+import { daysOf, rangeProblem } from "../lib/days.js";
 import { count, listed } from "../lib/format.js";
 import { moment } from "../lib/time.js";
 import { field } from "../ui/fields.js";
 import { facts } from "../ui/layout.js";
 import { jobName } from "../ui/names.js";
-import { openEditor, wordsOf } from "./editor.js";
+import { openEditor } from "./editor.js";
 
 const LABELS = { dates: "Days", windows: "Time windows" };
 const NAMED_JOBS = 5;
@@ -20,6 +21,8 @@ export const windowText = ({ start, end }) => `${moment(start ?? 0)} to ${moment
 const formOf = (calendar) => ({
   dates: calendar?.dates.join("\n") ?? "",
   windows: calendar?.windows.map(windowText).join(" · ") ?? "",
+  // It has no input. The form keeps the windows, also if the calendar is deleted meanwhile.
+  exactWindows: JSON.stringify(calendar?.windows ?? []),
 });
 
 /** @param {string} namespace @param {string} [name] */
@@ -33,18 +36,21 @@ export function openCalendarDialog(namespace, name) {
     formOf,
     labels: LABELS,
     sets: ["dates"],
-    body: (form, stored) => [
+    body: (form) => [
       !name && field("Name", target, "name", { required: true }),
-      field(LABELS.dates, form, "dates", { rows: 10, hint: "One day a line, such as 2027-12-25." }),
-      !!stored?.windows.length && facts({ [LABELS.windows]: form.windows }),
+      field(LABELS.dates, form, "dates", { rows: 10, hint: "One day or range a line, such as 2027-12-24/2027-12-26." }),
+      !!form.windows && facts({ [LABELS.windows]: form.windows }),
     ],
-    save: (form, stored) =>
-      change("PUT /api/calendars/{name}", {
+    async save(form, stored) {
+      if (rangeProblem(form.dates)) throw new Problem(400, `${LABELS.dates}: ${rangeProblem(form.dates)}`);
+      await change("PUT /api/calendars/{name}", {
         namespace,
         ...target,
-        dates: wordsOf(form.dates),
-        windows: stored?.windows,
-      }),
+        dates: daysOf(form.dates),
+        windows: JSON.parse(form.exactWindows),
+        expected_etag: stored?.etag ?? "",
+      });
+    },
   });
 }
 

@@ -1,9 +1,11 @@
 // The dialog that edits something stored, such as a job, a limit or a calendar. It never saves over values that its user
 // has not seen: it reads them when it opens, and again before it saves. If they differ, it saves nothing, merges them
-// with the user's edits, and reports the conflict. The user can then save again.
+// with the user's edits, and reports the conflict. The user can then save again. A save names the etag that was read, so
+// the node refuses it after a change in between.
 
 import { asProblem, Problem } from "../api/client.js";
 import { session } from "../api/session.js";
+import { daysOf } from "../lib/days.js";
 import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { drawNow } from "../lib/redraw.js";
@@ -20,11 +22,10 @@ import { facts, notice } from "../ui/layout.js";
  * @property {() => Promise<T[]>} load reads the latest state of everything that the dialog may save over
  * @property {T[]} [assumed] stands in for the result of `load`, so that the user can type at once
  * @property {(items: T[]) => T | undefined} find picks what a save would replace, which may depend on a typed name
- * @property {(items: T[]) => T | undefined} [findDefault] picks what applies as long as `find` finds nothing
  * @property {(stored: T | undefined) => F} formOf
  * @property {Partial<Record<keyof F, string>>} labels the fields that a conflict lists, if they have changed
- * @property {(keyof F)[]} [sets] the fields that hold a set of words, which are merged word by word
- * @property {(form: F, stored: T | undefined) => import("../lib/dom.js").Child} body
+ * @property {(keyof F)[]} [sets] the fields that hold a set of days, which are merged day by day
+ * @property {(form: F, stored: T | undefined, items: T[]) => import("../lib/dom.js").Child} body
  * @property {(form: F, stored: T | undefined) => Promise<unknown>} save
  * @property {(form: F, stored: T | undefined) => boolean} [ready]
  * @property {string} [verb]
@@ -35,9 +36,6 @@ import { facts, notice } from "../ui/layout.js";
 const SHOWN_CHARACTERS = 200;
 const FIELD = "dialog :is(input, select, textarea)";
 
-/** @param {string} text */
-export const wordsOf = (text) => text.match(/[^\s,]+/g) ?? [];
-
 /** @param {Form} one @param {Form} other @param {object} compared an object with the names of the fields to compare */
 const isSame = (one, other, compared = one) => Object.keys(compared).every((name) => one[name] === other[name]);
 
@@ -46,20 +44,17 @@ export async function openEditor(editor) {
   const { title, noun, load, assumed, find, formOf, sets, verb = "Save", broad } = editor;
   const { user } = session;
   let items = assumed;
-  const applying = () => find(items ?? []) ?? editor.findDefault?.(items ?? []);
-  /** What a save would replace, as far as the user knows. */
+  /** What a save would replace, as far as the user knows. The form shows it, with the user's edits. */
   let seen = find(items ?? []);
-  /** What the form shows, apart from the user's edits: `seen`, or else the default. */
-  let shown = applying();
   let opened = seen;
-  const values = formOf(shown);
+  const values = formOf(seen);
   /** @type {Map<string, Edit>} */
   const edits = new Map();
   // Each field that gets input keeps it, whichever stored values are shown later, unless the user undoes it. While the
   // name can change, a value that equals the stored one may be meant for another name.
   const form = new Proxy(values, {
     set(_, /** @type {string} */ name, mine) {
-      const stored = formOf(shown)[name];
+      const stored = formOf(seen)[name];
       if (mine === stored && (opened || !mine)) edits.delete(name);
       else edits.set(name, nextEdit(stored, mine, edits.get(name)));
       return Reflect.set(values, name, mine);
@@ -77,28 +72,35 @@ export async function openEditor(editor) {
 
   /** @param {T | undefined} stored */
   function show(stored) {
-    [seen, shown] = [stored, applying()];
-    Object.assign(values, merge(edits, formOf(shown), shown && sets));
+    seen = stored;
+    Object.assign(values, merge(edits, formOf(seen), seen && sets));
   }
   function body() {
     if (!items) return placeholder;
     // The user has typed another name.
-    if (find(items) !== seen || applying() !== shown) {
+    if (find(items) !== seen) {
       conflict = undefined;
       show(find(items));
     }
-    const origin = seen ? `This ${noun} exists already.` : `The default ${noun} applies until you save.`;
-    const hint = !opened && shown && notice("busy", origin, "The form shows its settings, with your changes.");
-    return [editor.body(form, seen), conflict || hint];
+    const hint =
+      !opened &&
+      seen &&
+      notice("busy", `This ${noun} exists already.`, "The form shows its settings, with your changes.");
+    return [editor.body(form, seen, items), conflict || hint];
   }
-  async function submit() {
+  // After the node's refusal, a second pass finds the change and reports it.
+  const submit = () =>
+    saveUnlessChanged().catch((error) => {
+      if (asProblem(error).reason !== "ETAG_MISMATCH") throw error;
+      return saveUnlessChanged();
+    });
+  async function saveUnlessChanged() {
     items = await load();
     if (session.user !== user) return undefined;
     const named = find(items);
-    const [before, latest] = [formOf(shown), formOf(applying())];
+    const [before, latest] = [formOf(seen), formOf(named)];
     if (seen && !named) {
       seen = conflict = undefined;
-      shown = applying();
       for (const [name, mine] of Object.entries(values)) edits.set(name, { base: latest[name], mine });
       throw new Problem(409, `Nothing was saved, because the ${noun} has been deleted. ${verb} again to create it.`);
     }
@@ -134,7 +136,7 @@ export async function openEditor(editor) {
  */
 function nextEdit(stored, mine, earlier = { base: "", mine: "" }) {
   const added = new Set(without(earlier.mine, earlier.base));
-  const own = wordsOf(mine).filter((word) => added.has(word));
+  const own = daysOf(mine).filter((word) => added.has(word));
   return { base: without(stored, own.join("\n")).join("\n"), mine };
 }
 
@@ -153,8 +155,8 @@ function merge(edits, theirs, sets = []) {
 
 /** Returns the words of `text` that `other` lacks. @param {string} text @param {string} other */
 function without(text, other) {
-  const excluded = new Set(wordsOf(other));
-  return wordsOf(text).filter((word) => !excluded.has(word));
+  const excluded = new Set(daysOf(other));
+  return daysOf(text).filter((word) => !excluded.has(word));
 }
 
 /**

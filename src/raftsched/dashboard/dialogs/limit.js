@@ -16,43 +16,59 @@ const LABELS = {
   breaker: "Circuit breaker",
 };
 
-/** @param {Api.Limit | undefined} limit */
+/** The node stores a limit with its defaults filled in. The form leaves them out, so that a burst follows its rate.
+ * @param {Api.Limit | undefined} limit */
 const formOf = (limit) => ({
   concurrency: `${limit?.concurrency || ""}`,
   rate: `${limit?.rate_per_s || ""}`,
-  burst: `${limit?.burst || ""}`,
-  weight: `${limit?.weight || ""}`,
+  burst: limit?.burst && limit.burst !== Math.max(1, Math.floor(limit.rate_per_s)) ? `${limit.burst}` : "",
+  weight: limit && limit.weight > 1 ? `${limit.weight}` : "",
   breaker: limit?.circuit_breaker ? "on" : limit?.ignore_streaks ? "ignore" : "off",
 });
+
+/** @param {number} [inherited] the default limit's value, which applies while the field is empty */
+const number = (inherited) => ({
+  type: "number",
+  min: 1,
+  placeholder: inherited ? `As the default limit: ${inherited}` : "No limit",
+});
+
+/** @param {Api.Limit | undefined} inherited */
+const weightHint = (inherited) =>
+  inherited && inherited.weight > 1
+    ? `The default limit's weight of ${inherited.weight} applies only to tenants without a limit.`
+    : undefined;
 
 /** @param {Api.Limit} [limit] */
 export function openLimitDialog(limit) {
   const target = { scope: limit?.scope ?? "QUEUE", name: limit?.name ?? "" };
-  const mayInherit = () => target.scope === "TENANT" && target.name !== "*";
-  const number = () => ({ type: "number", min: 1, placeholder: mayInherit() ? "As the default limit" : "No limit" });
+  /** @param {Api.Limit[]} limits */
+  const inherited = (limits) =>
+    limits.find(({ is_default }) => is_default && target.scope === "TENANT" && target.name !== "*");
   return openEditor({
     title: limit ? `Edit the limit on ${limit.name}` : "Set a limit",
     noun: "limit",
     load: () => latestItems("GET /api/limits", {}),
     find: (limits) => limits.find(({ scope, name }) => scope === target.scope && name === target.name),
-    findDefault: (limits) => limits.find(({ scope, is_default }) => is_default && scope === target.scope),
     formOf,
     labels: LABELS,
-    body: (form) =>
+    body: (form, _, limits) =>
       fields(
         !limit && [
           field("Applies to", target, "scope", { choices: SCOPES }),
           field("Name", target, "name", { required: true }),
         ],
-        field(LABELS.concurrency, form, "concurrency", number()),
-        field(LABELS.rate, form, "rate", { ...number(), min: 0.001, step: 0.001 }),
+        field(LABELS.concurrency, form, "concurrency", number(inherited(limits)?.concurrency)),
+        field(LABELS.rate, form, "rate", { ...number(inherited(limits)?.rate_per_s), min: 0.001, step: 0.001 }),
         form.rate && field(LABELS.burst, form, "burst", { ...number(), placeholder: "Same as the rate" }),
-        target.scope === "TENANT" && field(LABELS.weight, form, "weight", { ...number(), placeholder: "1" }),
+        target.scope === "TENANT" &&
+          field(LABELS.weight, form, "weight", { ...number(), placeholder: "1", hint: weightHint(inherited(limits)) }),
         field(LABELS.breaker, form, "breaker", { choices: target.scope === "HANDLER" ? HANDLER_BREAKERS : BREAKERS }),
       ),
-    save: (form) =>
+    save: (form, stored) =>
       change("PUT /api/limits/{scope}/{name}", {
         ...target,
+        expected_etag: stored?.etag ?? "",
         concurrency: Number(form.concurrency),
         rate_per_s: Number(form.rate),
         burst: form.rate ? Number(form.burst) : 0,

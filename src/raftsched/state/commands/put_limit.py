@@ -8,11 +8,12 @@ A tenant's row has a copy of the default limit's concurrency and rate, unless it
 row, and a change of the default rewrites up to LIMITS_MAX of them.
 """
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
-from raftsched.model.errors import InvalidField
+from raftsched.model.errors import EtagMismatch, InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, LimitStored
 from raftsched.state.rules.jobs import declarations
@@ -30,6 +31,7 @@ from raftsched.store.queues import limit_rows
 from raftsched.store.queues.limit_rows import EXECUTION, content_at
 from raftsched.v1 import apply_pb2, limit_pb2
 
+LIMIT_CHANGED = "The limit has changed since it was read; read it again."
 # For each scope: the kind under which its names are interned, and the function from an interned id to a slot.
 _SCOPES = {
     int(limit_pb2.LIMIT_SCOPE_QUEUE): (keys.QUEUE, queue_slot),
@@ -125,6 +127,14 @@ def _delete(context: ApplyContext, key: bytes, value: bytes) -> None:
         context.limits.delete(slot := slot_of_row(key, row))
         context.limits_eased((slot, *context.circuit_rules.on_limits_changed(context)))
     context.catalog.marks.note_reference_dropped()
+
+
+def require_etag(context: ApplyContext, scope: int, name: str, etags: Sequence[str]) -> None:
+    """Raises InvalidField, or EtagMismatch unless the limit has one of the etags."""
+    _check_name(scope, name)
+    value = context.writer.get(context.tables.limits, keys.limit(scope, name))
+    if limit_rows.etag_of(None if value is None else limit_rows.LimitRow.unpack(value)) not in etags:
+        raise EtagMismatch(LIMIT_CHANGED, field="expected_etag")
 
 
 def _check(command: command_pb2.PutLimit) -> None:

@@ -1,5 +1,6 @@
 """The layouts of concurrency and rate limits."""
 
+import hashlib
 import struct
 from dataclasses import dataclass, replace
 from typing import Protocol
@@ -85,6 +86,13 @@ class LimitRow:
         return LIMIT.pack(
             self.concurrency, self.rate, self.burst, flags, self.weight, self.content, self.at_ms, self.id
         )
+
+
+def etag_of(row: LimitRow | None) -> str:
+    """Returns a digest of the settings with which a limit was put, or "" if there is no limit."""
+    if row is None:
+        return ""
+    return hashlib.blake2b(replace(row.as_put(), content=0, at_ms=0, id=0).pack(), digest_size=8).hexdigest()
 
 
 class TokenBucket(Protocol):

@@ -122,7 +122,7 @@ async def test_duplicate_limit_changes_have_no_effect(api: Api) -> None:
     put = limit_pb2.PutLimitRequest(limit=limit_pb2.Limit(scope=QUEUE, name="q", concurrency=1), request_id="p")
     first = (await stub.PutLimit(put)).limit
     other = limit_pb2.Limit(scope=QUEUE, name="q", concurrency=2)
-    await stub.PutLimit(limit_pb2.PutLimitRequest(limit=other))
+    other.etag = (await stub.PutLimit(limit_pb2.PutLimitRequest(limit=other))).limit.etag
     assert (await stub.PutLimit(put)).limit == other
     await conflict(lambda: stub.PutLimit(limit_pb2.PutLimitRequest(limit=other, request_id="p")))
     delete = limit_pb2.DeleteLimitRequest(scope=QUEUE, name="q", request_id="d")

@@ -188,6 +188,50 @@ async def test_if_match_notices_an_update_that_overtakes_the_call(
     assert (await http.send(line, body, if_match=f"{etag}, {current}")).status != 412
 
 
+SAVES = [
+    ("/api/limits/QUEUE/mail", [{"concurrency": number} for number in (1, 2, 3)]),
+    ("/api/calendars/holidays", [{"dates": [f"2040-01-0{number}"]} for number in (1, 2, 3)]),
+]
+
+
+@pytest.mark.parametrize(("path", "bodies"), SAVES)
+async def test_a_save_is_refused_for_another_etag(http: Http, path: str, bodies: list[dict[str, Any]]) -> None:
+    put, (first, second, third) = f"PUT {path}", bodies
+    old = (await http.send(put, first | {"expected_etag": ""})).headers["ETag"]
+    assert (await http.send(put, second | {"expected_etag": ""})).refusal == (412, "ETAG_MISMATCH")
+    for _ in range(2):
+        new = (await http.send(put, second, if_match=old, idempotency_key="k")).headers["ETag"]
+    assert (await http.send(put, third, if_match=old)).refusal == (412, "ETAG_MISMATCH")
+    assert (await http.send(put, third, if_match=f"{old}, {new}")).refusal == (400, "INVALID_FIELD")
+    assert (await http.send(f"DELETE {path}", if_match=old)).refusal == (412, "ETAG_MISMATCH")
+    (listed,) = (await http.ok(f"GET /api/{path.split('/')[2]}"))["items"]
+    assert f'"{listed["etag"]}"' == new
+    await http.ok(f"DELETE {path}", if_match=new)
+    assert (await http.send(put, third, if_match=new)).refusal == (412, "ETAG_MISMATCH")
+    # What a program has read can be put back, also after a deletion.
+    assert (await http.ok(put, listed))["etag"] == listed["etag"]
+
+
+@pytest.mark.parametrize("verb", ["PUT", "DELETE"])
+@pytest.mark.parametrize(("path", "bodies"), SAVES)
+async def test_if_match_notices_a_save_that_overtakes_the_call(
+    http: Http, monkeypatch: pytest.MonkeyPatch, verb: str, path: str, bodies: list[dict[str, Any]]
+) -> None:
+    etag = (await http.send(f"PUT {path}", bodies[0])).headers["ETag"]
+    submit = http.core.submit
+
+    async def save_first(*arguments: Any) -> Any:
+        monkeypatch.setattr(http.core, "submit", submit)
+        await http.ok(f"PUT {path}", bodies[1])
+        return await submit(*arguments)
+
+    monkeypatch.setattr(http.core, "submit", save_first)
+    response = await http.send(f"{verb} {path}", bodies[2] if verb == "PUT" else None, if_match=etag)
+    assert response.refusal == (412, "ETAG_MISMATCH")
+    (listed,) = (await http.ok(f"GET /api/{path.split('/')[2]}"))["items"]
+    assert bodies[1].items() <= listed.items()
+
+
 async def test_a_duplicate_of_an_in_flight_request_gets_409(http: Http, monkeypatch: pytest.MonkeyPatch) -> None:
     submit, arrived, may_continue = http.core.submit_many, asyncio.Event(), asyncio.Event()
 

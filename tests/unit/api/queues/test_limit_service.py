@@ -52,14 +52,16 @@ async def create(api: Api, count: int, **fields: Any) -> None:
 
 async def test_a_limit_reports_its_settings_and_its_leased_executions(api: Api, stub: Any) -> None:
     stored = await put(stub, scope=TENANT, name="acme", concurrency=3, rate_per_s=0.5, weight=4)
-    expected = limit_pb2.Limit(scope=TENANT, name="acme", concurrency=3, rate_per_s=0.5, burst=1, weight=4)
+    expected = limit_pb2.Limit(
+        scope=TENANT, name="acme", concurrency=3, rate_per_s=0.5, burst=1, weight=4, etag=stored.etag
+    )
     assert stored == expected
-    await put(stub, scope=HANDLER, name="h", rate_per_s=12.345)
+    etag = (await put(stub, scope=HANDLER, name="h", rate_per_s=12.345)).etag
     await create(api, 5, tenant="acme")
     leased = api.core.lease(api.core.open_session())
     assert len(leased.executions) == 1
     expected.leased = 1
-    handler = limit_pb2.Limit(scope=HANDLER, name="h", rate_per_s=12.345, burst=12, leased=1)
+    handler = limit_pb2.Limit(scope=HANDLER, name="h", rate_per_s=12.345, burst=12, leased=1, etag=etag)
     assert await listed(stub) == [expected, handler]
     api.core.succeed(leased)
     api.core.machine.commit()

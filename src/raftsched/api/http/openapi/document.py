@@ -100,6 +100,8 @@ def _headers(route: Route) -> Iterator[Schema]:
         yield _parameter("header", "Raftsched-Caller", "The caller's name for the audit, percent-encoded.")
         if "job_id" in route.variables:
             yield _parameter("header", "If-Match", "The job's ETag. The call fails with 412 if the job has changed.")
+        elif route.takes("expected_etag"):
+            yield _parameter("header", "If-Match", "Sets expected_etag. The call fails with 412 for another ETag.")
 
 
 def _parameter(where: str, name: str, description: str, schema: Schema = _TEXT) -> Schema:
@@ -119,7 +121,7 @@ def _success(route: Route, response_schemas: Schemas) -> dict[str, Any]:
     keys = keys_of(route.method.output_type)
     headers = (
         ("Location", "The path of the new resource.", route.creates),
-        ("ETag", "Changes with the job's settings; for If-Match.", "etag" in keys),
+        ("ETag", "Changes with the settings; for If-Match.", "etag" in keys),
         ("Link", 'The next page, with rel="next".', "next_cursor" in keys and not route.has_body),
     )
     return {
