@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 from lmdb.verify import verify
@@ -142,3 +143,22 @@ def test_a_placeholder_keeps_the_grants_and_serves_no_reads(store: Store, tmp_pa
         with pytest.raises(NodeNotReady):
             list(image.pieces())
     assert committed_hash(store) == expected
+
+
+def test_a_pass_reads_scattered_before_images_about_once(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A commit waits while they are read, and the second pass of a backup meets all that the first has left."""
+    keys = [b"%08d" % number for number in range(20 * batches.BATCH_ROWS)]
+    Writer(store).put_same(store.tables.jobs, keys, b"old")
+    expected, read, batch_after = committed_hash(store), [], scan._BeforeImages.batch_after
+
+    def counted(*arguments: Any) -> list[batches.Row]:
+        read.extend(rows := batch_after(*arguments))
+        return rows
+
+    monkeypatch.setattr(scan._BeforeImages, "batch_after", counted)
+    with closing(scan.Scan(store)) as reader:
+        reader.begin(lambda _view: None)
+        Writer(store).put_same(store.tables.jobs, changed := keys[::20], b"new")
+        store.commit()
+        assert content_hash(reader) == expected
+    assert len(changed) <= len(read) < 1.1 * len(changed)
