@@ -1,11 +1,16 @@
 """A node tells long reads when it is behind, and lets its event loop go first."""
 
 import asyncio
+import threading
+import time
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 from raftsched.node.foreground import BEHIND_AFTER_S, NodeForeground
-from tests.waiting import DEADLINE_S, EXPIRING_S
+from raftsched.store.pacing import SLICE_S, PacedRead
+from tests.unit.node.core_support import started
+from tests.waiting import DEADLINE_S, EXPIRING_S, eventually
 
 
 @dataclass
@@ -68,3 +73,30 @@ def test_a_blocked_event_loop_does_not_stop_a_reader() -> None:
     engine: Any = Progress()
     with asyncio.Runner() as runner:
         assert NodeForeground(runner.get_loop(), engine).wait_for_loop(EXPIRING_S) is None
+
+
+async def test_a_read_pauses_and_ends_beside_a_core_thread_that_always_has_work(tmp_path: Path) -> None:
+    core, _ = await started(tmp_path)
+    pace, is_over = core.store.pace, threading.Event()
+
+    def work() -> None:
+        if not is_over.is_set():
+            core.post(work)
+
+    def read() -> list[float]:
+        paced, until_s, waits_s = PacedRead(pace), time.thread_time() + 10 * SLICE_S, []
+        while time.thread_time() < until_s:
+            pass
+        for wait_s in paced.pause():
+            waits_s.append(wait_s)
+            time.sleep(wait_s)
+        return waits_s
+
+    try:
+        core.post(work)
+        await core.status()
+        assert any(await asyncio.to_thread(read))
+        is_over.set()
+        await eventually(lambda: not pace.foreground.has_work, "the core thread is idle")
+    finally:
+        await core.stop()
