@@ -7,7 +7,6 @@ from bisect import bisect_left
 from collections import defaultdict
 from heapq import heappop, heappush
 
-from raftsched.model import levels
 from raftsched.model.limits import SECOND_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import expiry
@@ -15,6 +14,7 @@ from raftsched.state.rules.dependencies.result_readers import ResultReaders
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.retention.ages import Defaults, end_ms
 from raftsched.state.rules.retention.candidates import Candidates
+from raftsched.state.rules.retention.expired_jobs import check_awaited_downstream
 from raftsched.state.rules.retention.max_executions import cutoff_for
 from raftsched.state.rules.retention.ordered_removal import OrderedRemoval, takes_job
 from raftsched.store import arrays, keys, rows
@@ -148,12 +148,10 @@ class _Examination:
             obstacle = self._readers.obstacle
             for packed_job, instance in obstacle.runs:
                 expiry.add_waiter(context, Awaited.RUN, keys.unpack_id(packed_job), keys.unpack_id(instance), execution)
-            if not obstacle.runs:
+            if obstacle.runs:
+                check_awaited_downstream(context, obstacle.runs[0][0])
+            else:
                 self._later[execution] = Timing.AT, context.now_ms + obstacle.retry_ms
-            elif context.level >= levels.RELEASED_DEAD_STEPS:
-                # The downstream may have been kept only because this upstream had not succeeded yet. Each would then
-                # wait for the other's removal.
-                expiry.check_upstream_failed(context, [obstacle.runs[0][0]])
             return True
         if not takes_job(execution_key, job_row):
             return False

@@ -34,6 +34,16 @@ from raftsched.store.jobs.dependency_rows import Ended, Instance, Outcome, Wait
 from raftsched.store.records.expiry_rows import Awaited, Check, Timing
 
 
+def check_awaited_downstream(context: ApplyContext, packed_job: bytes) -> None:
+    """Adds a check of an UPSTREAM_FAILED job for which an upstream's expired result waits.
+
+    The job may have been kept only because that upstream had not succeeded yet. Each would wait for the other's
+    removal.
+    """
+    if context.level >= levels.RELEASED_DEAD_STEPS:
+        expiry.check_upstream_failed(context, [packed_job])
+
+
 class JobExaminer:
     """Examines the jobs of one Reclaim. If a job needs more than `limit` rows, a later Reclaim continues with it."""
 
