@@ -331,7 +331,7 @@ class Context:
             signal: Waits for the signal of this name instead of children, and returns its value; see `Client.signal`.
             allow_failures: Raises no ChildFailed. Read the failures with `Children.failed`.
             kind: The type of the signal's value, such as a dataclass. A value that does not fit raises a permanent
-                InvalidField. Default: bytes, a str or plain JSON, as it was sent.
+                InvalidField. Default: the value as it was sent, whose classes this process must have imported.
         """
         calls = BlockingCalls(self._calls)
         return calls.wait(self._family().wait(calls, timeout, fail_fast, signal, allow_failures, kind))

@@ -28,7 +28,15 @@ from raftsched.client.worker.internals import WorkerInternals
 from raftsched.django import task_runs
 from raftsched.django.application import app
 from raftsched.django.task_api import BaseTaskBackend, InvalidTask, Task, TaskResult, TaskResultDoesNotExist, signals
-from raftsched.django.task_jobs import JOB_SETTINGS, RaftschedTask, enqueued_result, job_name, job_spec, ready_result
+from raftsched.django.task_jobs import (
+    JOB_SETTINGS,
+    RaftschedTask,
+    enqueued_result,
+    job_name,
+    job_spec,
+    ready_result,
+    refuse_changed_arguments,
+)
 from raftsched.django.task_results import fill_from_job, fill_removed
 from raftsched.model.limits import QUEUE_MAX_LENGTH
 from raftsched.v1 import job_pb2
@@ -129,6 +137,7 @@ class RaftschedBackend(BaseTaskBackend):
         self.validate_task(task)
         result = ready_result(task, uuid.uuid4().hex, args, kwargs, self.alias, timezone.now())
         spec = job_spec(result)
+        refuse_changed_arguments(spec, args, kwargs)
         # Building the message validates it, so that an invalid setting fails here and not after the commit.
         job_message(spec, app.namespace)
         current.note_send(spec.handler, None)

@@ -11,7 +11,7 @@ from typing import Any, ParamSpec, TypeVar
 from django.conf import settings as project
 from django.utils import timezone
 
-from raftsched.client.errors import ResultRemoved
+from raftsched.client.errors import InvalidField, ResultRemoved
 from raftsched.client.messages.fields import as_duration
 from raftsched.client.types.values import JobSpec, RetryPolicy
 from raftsched.client.worker.internals import WorkerInternals
@@ -78,6 +78,19 @@ def job_spec(result: TaskResult[..., Any]) -> JobSpec:
         retry=job_setting(task, "retry") or WorkerInternals(app).default_retry,
         run_timeout=None if run_timeout is None else as_duration(run_timeout, "run_timeout"),
     )
+
+
+def refuse_changed_arguments(spec: JobSpec, args: Any, kwargs: Any) -> None:
+    """Raises InvalidField unless the job's payload has equal arguments. Django itself turns bytes into text."""
+    given, payload = {"args": list(args), "kwargs": kwargs}, json.loads(spec.payload)
+    if given == (arrived := {name: payload[name] for name in given}):
+        return
+    # The imports are lazy because they load Pydantic, which django.tasks does not otherwise need.
+    from raftsched.client.tasks.advice import refusal_without_annotation
+    from raftsched.client.tasks.differences import beyond_tuples, differences
+
+    for difference in beyond_tuples(differences(given, arrived)):
+        raise InvalidField(refusal_without_annotation(difference), field=difference.path[0])
 
 
 def enqueued_result(task: Task[..., Any], payload: bytes, queue: str) -> TaskResult[..., Any]:

@@ -224,6 +224,13 @@ class Backend(TransactionTestCase):
         (ran,) = self.cluster.advance(60)
         assert isinstance(ran.error, PermanentError)
 
+    def test_an_argument_that_would_change_is_refused(self):
+        with pytest.raises(InvalidField, match="use strings as keys"):
+            add.enqueue({1: "a"}, 2)
+        with pytest.raises(InvalidField, match="a bytes would arrive as a str"):
+            add.enqueue(b"a", b"b")
+        assert self.finished(add.enqueue((1,), (2,))).return_value == [1, 2]
+
     def test_wrong_calls_fail_at_once(self):
         with pytest.raises(TypeError):
             add.enqueue(object())

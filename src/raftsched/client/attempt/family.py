@@ -21,7 +21,8 @@ from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.convert import JobEncoder
 from raftsched.client.messages.fields import build, counted_from, set_duration
 from raftsched.client.messages.lease_block import LeaseBlock
-from raftsched.client.messages.results import decoder_of, with_encoding
+from raftsched.client.messages.results import JsonResult, decoder_of, with_encoding
+from raftsched.client.messages.trailers import without_trailer
 from raftsched.client.tasks.body import result_codec
 from raftsched.client.tasks.task import TaskCall
 from raftsched.client.types.values import JobSpec
@@ -149,10 +150,7 @@ class Family:
             error = await self._first_failure(calls, entry)
             self.run.failures.add_failed_wait(error, Identity.of(entry), is_remembered=entry.handled)
             raise error
-        if codec is not None:
-            with checking():
-                return codec.decode_signal(with_encoding(entry.value, entry.encoding))
-        return _signal_value(entry) if signal else None
+        return _signal_value(entry, codec) if signal else None
 
     async def wait_any(
         self, calls: Calls, limit: timedelta | float | None, signals: tuple[str, ...]
@@ -195,16 +193,15 @@ class Family:
         await run.admit(calls)
         with run.ending_at_errors():
             check_name(name)
-            if cleanup is not None:
-                JobEncoder(self._namespace).fill(request.cleanup, self._spec_of(cleanup, "cleanup"))
             operation = run.operation("cleanup")
         with operation:
             request.name, request.repeat = name, self._cleanups[name]
             self._cleanups[name] += 1
             if await run.look_up(calls, call := Identity(CLEANUP, name, request.repeat)) is None:
-                if cleanup is not None:
-                    run.notes.name_cleanup()
                 with run.ending_at_errors():
+                    if cleanup is not None:
+                        JobEncoder(self._namespace).fill(request.cleanup, self._spec_of(cleanup, "cleanup"))
+                        run.notes.name_cleanup()
                     await run.ask(calls, request)
                 run.recorded(call)
 
@@ -314,8 +311,15 @@ def _named(signals: tuple[str, ...]) -> str:
     return f"the signal {' or '.join(map(repr, signals))}" if signals else ""
 
 
-def _signal_value(wait: JournalEntry) -> Any:
-    return decoder_of(object)(with_encoding(wait.value, wait.encoding))
+def _signal_value(wait: JournalEntry, codec: "Codec | None" = None) -> Any:
+    stored = with_encoding(wait.value, wait.encoding)
+    with checking():
+        if isinstance(stored, JsonResult) and without_trailer(stored) != stored:
+            # The import is lazy because it loads Pydantic, which plain handlers do not need.
+            from raftsched.client.tasks.signal_values import decode_typed
+
+            return decode_typed(stored, codec)
+        return decoder_of(object)(stored) if codec is None else codec.decode_signal(stored)
 
 
 def _is_negative(duration: object) -> bool:

@@ -10,7 +10,7 @@ from raftsched.client.messages.decoding import from_message
 from raftsched.client.messages.failure_reports import PlainFailure, ResultNotJson
 from raftsched.client.messages.fields import build
 from raftsched.client.messages.names import key_fields
-from raftsched.client.messages.results import encode_result, encoding_of, to_compact_json, value_or_bytes
+from raftsched.client.messages.results import decoder_of, encode_result, encoding_of, to_compact_json, value_or_bytes
 from raftsched.client.types.journals import JournalEntry, ReplayPreview, journal_entry_value
 from raftsched.client.types.values import Child
 from raftsched.v1 import child_pb2
@@ -88,7 +88,10 @@ def _child_value(child: child_pb2.Child) -> Child:
 
 def _encoded(value: object) -> bytes:
     try:
-        return encode_result(value, "is", to_compact_json)
+        encoded = encode_result(value, "is", to_compact_json)
+        # The encoder turns keys into strings, and replaces characters that are not Unicode.
+        if isinstance(value, bytes | bytearray | memoryview) or decoder_of(object)(encoded) == value:
+            return encoded
     except ResultNotJson as failure:
         if not isinstance(failure.__cause__, TypeError):
             raise

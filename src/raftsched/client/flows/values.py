@@ -1,6 +1,6 @@
 """Stores a step's result as JSON, also if no annotation gives its exact type.
 
-Such a value is split into plain JSON and a *shape*, which names the classes that JSON cannot express:
+Such a value is split into plain JSON and a shape (`tasks/shapes.py`):
 
     {"$python": ["decimal:Decimal", null], "value": "1.50"}
 
@@ -9,87 +9,43 @@ the value, such as `dict`, the object also has the key "exact". Older workers th
 "exact" has the shape's JSON if that is another, and is null otherwise.
 """
 
-import itertools
 import json
-import math
 import typing
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import suppress
 from types import FunctionType, MethodType
 from typing import Any
 
 from raftsched.client.errors import InvalidField, permanent
-from raftsched.client.flows.classes import loaded_class, name_of
 from raftsched.client.messages.results import encode_result, to_compact_json
-from raftsched.client.messages.trailers import trailer_data, trailer_of
 from raftsched.client.tasks.body import result_codec, return_annotation
+from raftsched.client.tasks.shapes import Shape, Shapes
 from raftsched.client.tasks.task import Sent, handle_from, handle_parts
+from raftsched.common.annotations import annotations_of
 
 _SHAPE_KEY = "$python"
 _WITH_SHAPE = b'{"$python":'
-_COLLECTIONS: dict[str, Any] = {"list": list, "tuple": tuple, "set": set, "frozenset": frozenset}
-
-# None for plain JSON. Otherwise a class's name or a keyword, with its details, such as the shapes of its items.
-Shape = list[Any] | None
 
 
-class Shapes:
-    """Splits values into plain JSON and shapes, and joins them again. Both raise InvalidField or PlainFailure."""
+class _StepShapes(Shapes):
+    """Adds the shapes "pairs", for a dict whose keys are not all strings, and "handle"."""
 
-    def __init__(self, subject: str) -> None:
-        self._subject = subject
-        # The classes that were met so far, by name.
-        self._classes: dict[str, type] = {}
-
-    def split(self, value: Any) -> tuple[Any, Shape]:
-        kind = type(value)
-        if value is None or kind in (str, int, bool) or (kind is float and math.isfinite(value)):
-            return value, None
-        if kind in _COLLECTIONS.values():
-            items, shapes = self._split_all(value)
-            return items, [kind.__name__, shapes] if any(shapes) or kind is not list else None
-        if kind is dict and all(type(key) is str for key in value):
-            items, shapes = self._split_all(value.values())
-            return dict(zip(value, items, strict=True)), ["dict", shapes] if any(shapes) else None
-        if kind is dict:
+    def _split_other(self, value: Any) -> tuple[Any, Shape]:
+        if type(value) is dict:
             items, shapes = self._split_all(map(list, value.items()))
             return items, ["pairs", shapes]
         if isinstance(value, dict) and (found := self.split(dict(value)))[1] is not None:
             # A subclass, such as defaultdict, would be read with plain JSON in it. An equal dict is the better copy.
             return found
-        if kind is Sent:
+        if type(value) is Sent:
             job_id, *details = handle_parts(value)
             return job_id, ["handle", details]
-        self._classes[name_of(kind)] = kind
-        encoded = result_codec(kind, self._subject).encode_result(value) or b"null"
-        return json.loads(encoded), [name_of(kind), json.loads(trailer_data(encoded) or b"null")]
+        return super()._split_other(value)
 
-    def join(self, plain: Any, shape: Shape) -> Any:
-        if shape is None:
-            return plain
-        name, details = shape
-        if name in _COLLECTIONS:
-            return _COLLECTIONS[name](self._join_all(plain, details))
-        if name == "dict":
-            return dict(zip(plain, self._join_all(plain.values(), details), strict=True))
+    def _join_other(self, plain: Any, name: str, details: Any) -> Any:
         if name == "pairs":
             return dict(self._join_all(plain, details))
-        if name == "handle":
-            return handle_from(plain, *details)
-        if (kind := self._classes.get(name) or loaded_class(name)) is None:
-            raise InvalidField(f"its class {name} is not loaded: import it outside the step", field="result")
-        self._classes[name] = kind
-        trailer = b"" if details is None else trailer_of(json.dumps(details).encode())
-        return result_codec(kind, self._subject).decode_result(json.dumps(plain).encode() + trailer)
-
-    def _split_all(self, values: Iterable[Any]) -> tuple[list[Any], list[Shape]]:
-        """A shape that all the values share is listed only once."""
-        pairs = [self.split(value) for value in values]
-        shapes = [shape for _, shape in pairs]
-        return [plain for plain, _ in pairs], shapes[:1] if all(shape == shapes[0] for shape in shapes) else shapes
-
-    def _join_all(self, items: Iterable[Any], shapes: list[Shape]) -> list[Any]:
-        return list(map(self.join, items, itertools.cycle(shapes)))
+        return handle_from(plain, *details) if name == "handle" else super()._join_other(plain, name, details)
 
 
 class StepCodec:
@@ -99,7 +55,7 @@ class StepCodec:
         annotation, self._name = return_annotation(function)
         self._is_typed = not (annotation in (Any, object) or _has_handle(annotation))
         self._codec = result_codec(annotation if self._is_typed else Any, self._name)
-        self._shapes = Shapes(self._name)
+        self._shapes = _StepShapes(self._name)
         self._max_bytes = max_bytes
 
     def encode(self, value: object) -> bytes:
@@ -161,7 +117,7 @@ class StepCodecs:
         if type(plain) is not FunctionType:
             return self._new(function)
         # A decorator's wrapper has the module, the name and the annotations of the function that it wraps.
-        annotation = plain.__annotations__.get("return")
+        annotation = annotations_of(plain).get("return")
         key = id(plain.__code__), plain.__module__, plain.__qualname__, id(annotation)
         if (known := self._known.get(key)) is None:
             # The code and the annotation are kept, so that their ids stay unique.

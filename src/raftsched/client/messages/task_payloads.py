@@ -23,6 +23,10 @@ EVERY_ITEM = None
 # default_retry.py), or the job's settings. Outbox rows store these words.
 RetrySource = Literal["usual", "quick", "own"]
 
+# The metadata of the InvalidField for an argument that would only be converted, such as a date to a string. Stored
+# jobs may have such arguments.
+CONVERSION = {"change": "conversion"}
+
 _PREFIX = "task:"
 
 
@@ -124,10 +128,11 @@ def with_sorted_sets(tree: Any, set_paths: Collection[Path], path: Path = ()) ->
         return tree
     if path not in set_paths:
         return [with_sorted_sets(branch, set_paths, (*path, at)) for at, branch in enumerate(tree)]
-    return sorted((with_sorted_sets(branch, set_paths, (*path, EVERY_ITEM)) for branch in tree), key=_sort_key)
+    return sorted((with_sorted_sets(branch, set_paths, (*path, EVERY_ITEM)) for branch in tree), key=sort_key)
 
 
-def _sort_key(tree: Any) -> tuple[int, Any]:
+def sort_key(tree: Any) -> tuple[int, Any]:
+    """Orders the parsed JSON of a set's items."""
     if isinstance(tree, int | float):
         return 0, tree
     return (1, tree) if isinstance(tree, str) else (2, json.dumps(tree, sort_keys=True, default=repr))

@@ -5,6 +5,8 @@ RFC 3339. So what only Python needs travels in the trailer; see `tasks/traits.py
 
 A trailer is a number in base 4, whose digits are JSON's four whitespace characters. Its first byte says whether the
 other bytes are compressed. Any other whitespace, such as a file's last newline, is no trailer.
+
+Compressed data may be followed by a second zlib stream, the *annex*. A reader that does not ask for it skips it.
 """
 
 import functools
@@ -19,14 +21,19 @@ _MAX_PLAIN_BYTES = 64
 _MAX_DATA_BYTES = 32 << 20
 
 
-def trailer_of(data: bytes) -> bytes:
+def trailer_of(data: bytes, annex: bytes = b"") -> bytes:
     """Returns the whitespace that stands for the data."""
+    if annex:
+        return _whitespace(_COMPRESSED + zlib.compress(data) + zlib.compress(annex))
     return _cached(data) if len(data) < 1_000 else _cached.__wrapped__(data)
 
 
 @functools.lru_cache(maxsize=256)
 def _cached(data: bytes) -> bytes:
-    packed = _PLAIN + data if len(data) <= _MAX_PLAIN_BYTES else _COMPRESSED + zlib.compress(data)
+    return _whitespace(_PLAIN + data if len(data) <= _MAX_PLAIN_BYTES else _COMPRESSED + zlib.compress(data))
+
+
+def _whitespace(packed: bytes) -> bytes:
     return b"".join(map(_BYTES.__getitem__, packed))
 
 
@@ -39,12 +46,28 @@ def without_trailer(document: bytes) -> bytes:
 
 def trailer_data(document: bytes) -> bytes:
     """Returns the data in the document's trailer, which is empty if there is none. Raises ValueError."""
+    packed = _packed(document)
+    return _inflated(packed[1:])[0] if packed[:1] == _COMPRESSED else packed[1:]
+
+
+def trailer_annex(document: bytes) -> bytes:
+    """Returns the annex of the document's trailer, which is empty if there is none. Raises ValueError."""
+    packed = _packed(document)
+    return _inflated(_inflated(packed[1:])[1])[0] if packed[:1] == _COMPRESSED else b""
+
+
+def _packed(document: bytes) -> bytes:
     if not (digits := document[len(without_trailer(document)) :]):
         return b""
     if len(digits) % 4:
         raise ValueError("the whitespace after the JSON has been changed")
-    packed = int(digits.translate(_TO_DIGITS), 4).to_bytes(len(digits) // 4)
+    return int(digits.translate(_TO_DIGITS), 4).to_bytes(len(digits) // 4)
+
+
+def _inflated(streams: bytes) -> tuple[bytes, bytes]:
+    """Returns the data of the first zlib stream, and the bytes after that stream."""
+    reader = zlib.decompressobj()
     try:
-        return packed[1:] if packed[:1] == _PLAIN else zlib.decompressobj().decompress(packed[1:], _MAX_DATA_BYTES)
+        return reader.decompress(streams, _MAX_DATA_BYTES), reader.unused_data
     except zlib.error as error:
         raise ValueError(f"the whitespace after the JSON has been changed: {error}") from None

@@ -34,7 +34,8 @@ from raftsched.client.messages.results import (
     encode_result,
     reject_unevaluated,
 )
-from raftsched.client.messages.task_payloads import RepeatRules, TaskPayload
+from raftsched.client.messages.task_payloads import CONVERSION, RepeatRules, TaskPayload
+from raftsched.client.tasks.advice import UNKNOWN_CLASS
 from raftsched.client.tasks.differences import ValueChanged, differences
 from raftsched.client.tasks.fork_guard import delays_forks
 from raftsched.client.tasks.json_type import JsonType
@@ -51,6 +52,8 @@ _UNKNOWN = "there is no such parameter or field"
 # The types of Pydantic's errors for a field and for a choice that newer code may have added.
 _FIELD_ERRORS = ("extra_forbidden", "unexpected_keyword_argument")
 _CHOICE_ERRORS = ("enum", "literal_error", "union_tag_invalid")
+# By the type of Pydantic's error, the class that it wants.
+_SCALARS = {"string_type": "str", "int_type": "int", "float_type": "float", "bool_type": "bool"}
 
 
 class WrongArguments(PlainFailure):
@@ -64,7 +67,7 @@ class WrongResult(PlainFailure):
 class Codec:
     """The JSON codec of one task. Raises InvalidField for an annotation that cannot be resolved or serialized."""
 
-    def __init__(self, function: Callable[..., Any], name: str, *, warns: bool = True) -> None:
+    def __init__(self, function: Callable[..., Any], name: str) -> None:
         self._name = name
         self._signature = signature_of(function)
         hints = _hints(function, name)
@@ -87,7 +90,7 @@ class Codec:
             self._has_fields |= layout.has_fields
         self._result = JsonType(self._adapter(hints.get("return", Any), "result"), f"the result of {name}")
         arguments = self._adapter(Annotated[Any, GetPydanticSchema(partial(_object_of, fields))], "arguments")
-        self._arguments = JsonType(arguments, f"an argument of {name}", warns=warns)
+        self._arguments = JsonType(arguments, f"an argument of {name}")
         self._is_result_typed = hints.get("return", Any) not in (Any, object)
         self._may_return_none = _accepts_none(self._result)
 
@@ -101,11 +104,15 @@ class Codec:
             encoded, set_paths = self._arguments.encode_arguments(self._bind(args, kwargs))
         except ValidationError as error:
             violations = _violations(error)
-            raise InvalidField(_describe(violations), field=violations[0].field, violations=violations) from None
+            raise InvalidField(
+                _describe(violations) + _conversion(error), field=violations[0].field, violations=violations
+            ) from None
         except (PydanticSerializationError, UnicodeError) as error:
-            raise InvalidField(f"cannot be written as JSON: {error}", field="arguments") from None
+            advice = f"; {UNKNOWN_CLASS}" if "unknown type" in str(error) else ""
+            raise InvalidField(f"cannot be written as JSON: {error}{advice}", field="arguments") from None
         except ValueChanged as change:
-            raise InvalidField(str(change), field=change.path[0] if change.path else "arguments") from None
+            field, metadata = change.path[0] if change.path else "arguments", dict(CONVERSION)
+            raise InvalidField(str(change), field=field, metadata=metadata if change.is_conversion else None) from None
         if len(encoded) > MAX_PAYLOAD_BYTES:
             raise InvalidField(
                 f"have {len(encoded):,} bytes as JSON, and a job holds {MAX_PAYLOAD_BYTES:,}: send an id instead",
@@ -343,6 +350,14 @@ def _violations(error: ValidationError, root: str = "") -> list[FieldViolation]:
         )
         for found in error.errors(include_url=False, include_input=False)
     ]
+
+
+def _conversion(error: ValidationError) -> str:
+    """Returns the advice for a value that is no scalar but may stand for one, such as a lazy string."""
+    first, *others = error.errors(include_url=False)
+    if others or (wanted := _SCALARS.get(first["type"])) is None or first["input"] is None:
+        return ""
+    return f", not a {type(first['input']).__name__}; send {wanted}(value), or change the annotation"
 
 
 def _describe(violations: list[FieldViolation]) -> str:

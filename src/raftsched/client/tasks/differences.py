@@ -7,7 +7,7 @@ dataclass with `eq=False` by identity, and it does not say which part differs.
 import dataclasses
 import math
 from collections import OrderedDict, deque
-from collections.abc import Iterable, Iterator, Mapping, Set
+from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from datetime import datetime
 from decimal import Decimal
 from enum import Enum, auto
@@ -26,6 +26,9 @@ _UNSET = object()
 
 class ValueChanged(Exception):
     """A value would not arrive as it was sent. `path` leads to the part that would change."""
+
+    # Whether the value would only be converted, as a result may be: for example, a date to a string.
+    is_conversion = False
 
     def __init__(self, message: str, path: Path = ()) -> None:
         super().__init__(message)
@@ -93,6 +96,18 @@ def differences(sent: Any, arrived: Any, path: Path = ()) -> Iterator[Difference
     for key, part, other in pairs:
         if part is not other and not (type(part) in PLAIN_TYPES and part == other):
             yield from differences(part, other, (*path, key))
+
+
+def beyond_tuples(
+    found: Iterable[Difference], allows_list: Callable[[Path], bool] = lambda _: True
+) -> Iterator[Difference]:
+    """Yields the differences that remain if a tuple may arrive as a list. A named tuple may not: it loses its names."""
+    for difference in found:
+        _, path, sent, arrived = difference
+        if type(sent) is tuple and type(arrived) is list and allows_list(path):
+            yield from beyond_tuples(differences(list(sent), arrived, path), allows_list)
+        else:
+            yield difference
 
 
 def compares_every_field(kind: Any) -> bool:

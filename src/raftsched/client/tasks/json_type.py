@@ -1,10 +1,10 @@
 """Encodes values of one type as JSON, so that each either decodes to an equal value or is refused.
 
 The check does not depend on the type. It decodes the JSON as the receiver will, and compares the copy with the value.
-Two differences are accepted with a warning, because they follow from the annotation:
+Where the annotation allows any value or any sequence, a tuple may arrive as a list.
 
-* Where the annotation allows any value, a value arrives as plain JSON: a date as a string, and a tuple as a list.
-* Where the annotation allows any sequence, a tuple or a deque arrives as a list.
+A result gets more tolerance, because refusing it would fail a job whose work is done. Where the annotation allows any
+value, it may arrive as plain JSON, such as a date as a string. It may also lose a time zone that cannot travel.
 
 Time zones and unset fields travel beside the JSON; see `traits.py`.
 """
@@ -14,7 +14,9 @@ import math
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from decimal import Decimal
+from fractions import Fraction
 from functools import partial
+from itertools import filterfalse
 from typing import Any
 
 from pydantic import BaseModel, TypeAdapter, ValidationError
@@ -22,11 +24,13 @@ from pydantic_core import PydanticSerializationError, from_json, to_json, to_jso
 
 from raftsched.client.messages.task_payloads import EVERY_ITEM, Path, with_sorted_sets
 from raftsched.client.messages.trailers import without_trailer
+from raftsched.client.tasks.advice import change_of, refusal_of
 from raftsched.client.tasks.differences import (
     PLAIN_TYPES,
     Difference,
     Kind,
     ValueChanged,
+    beyond_tuples,
     compares_every_field,
     differences,
     parts,
@@ -51,7 +55,7 @@ class JsonType:
     The methods that encode raise ValueChanged, UnicodeError, and Pydantic's errors of validation and serialization.
     """
 
-    def __init__(self, adapter: TypeAdapter[Any], subject: str, *, warns: bool = True) -> None:
+    def __init__(self, adapter: TypeAdapter[Any], subject: str) -> None:
         self._subject = subject
         self._layout = layout = Layout(adapter.core_schema)
         # These run for every send or execution, so they are Pydantic's compiled functions, without TypeAdapter's layer.
@@ -70,7 +74,7 @@ class JsonType:
         self._has_iterators = "generator" in layout.kinds
         # Whether `==` compares every part of a value. That is ten times faster than `differences`.
         self._has_exact_equality = all(map(compares_every_field, layout.classes))
-        self._may_warn = warns
+        self._may_warn = True
 
     def encode_arguments(self, given: dict[str, Any]) -> tuple[bytes, tuple[Path, ...]]:
         """Validates arguments strictly. Returns their JSON, in which sets are sorted, and the paths of those sets."""
@@ -79,7 +83,11 @@ class JsonType:
             if self._read_bare(encoded) == given:
                 return encoded, ()
         given = {name: list(value) if isinstance(value, Iterator) else value for name, value in given.items()}
-        encoded, trailer, checked = self._encode(given, strict=True)
+        try:
+            encoded, trailer, checked = self._encode(given, strict=True, tolerant=False)
+        except ValueChanged as change:
+            change.is_conversion = self._tolerates(given)
+            raise
         if not self._may_have_sets or b"[" not in encoded:
             return encoded + trailer, ()
         tree = from_json(encoded)
@@ -87,7 +95,7 @@ class JsonType:
             return encoded + trailer, ()
         ordered = to_json(with_sorted_sets(tree, set(paths)))
         # A custom serializer may give a meaning to the order of its array, and then that order must stay.
-        return (ordered + trailer, paths) if self._arrives(checked, ordered) else (encoded + trailer, ())
+        return (ordered + trailer, paths) if self._arrives(checked, ordered + trailer) else (encoded + trailer, ())
 
     def encode_unchanged(self, value: object, *, keeps_type: bool = False) -> bytes:
         """Returns the JSON of a value that needs no coercion and arrives exactly. Otherwise returns empty bytes.
@@ -98,8 +106,7 @@ class JsonType:
             return b""
         try:
             encoded = self._dump(value)
-            arrived = self._read_bare(encoded)
-            trailer = trailer_for(value, arrived) if self._may_have_traits else b""
+            arrived, trailer = self._received(value, encoded, tolerant=True)
         except Exception:  # noqa: BLE001 - the type's own code has got a value that nothing has validated
             return b""
         if (keeps_type and type(arrived) is not type(value)) or self._differences(value, arrived):
@@ -115,7 +122,8 @@ class JsonType:
 
     def encode_coerced(self, value: object) -> bytes:
         """Coerces a value to the type, and returns its JSON."""
-        encoded, trailer, _ = self._encode(list(value) if isinstance(value, Iterator) else value, strict=False)
+        given = list(value) if isinstance(value, Iterator) else value
+        encoded, trailer, _ = self._encode(given, strict=False, tolerant=True)
         return encoded + trailer
 
     def is_base64(self, encoded: bytes) -> bool:
@@ -151,18 +159,25 @@ class JsonType:
         except ValueError:
             return False
 
-    def _encode(self, given: Any, *, strict: bool) -> tuple[bytes, bytes, Any]:
+    def _tolerates(self, given: dict[str, Any]) -> bool:
+        try:
+            self._encode(given, strict=True, tolerant=True)
+        except (ValueChanged, ValidationError):
+            return False
+        return True
+
+    def _encode(self, given: Any, *, strict: bool, tolerant: bool) -> tuple[bytes, bytes, Any]:
         """Returns the JSON, its trailer, and the validated value that it decodes to."""
         try:
-            return self._encode_keys(given, strict=strict, by_alias=True)
+            return self._encode_keys(given, strict=strict, tolerant=tolerant, by_alias=True)
         except (ValueChanged, ValidationError) as refusal:
             # A field with only a `serialization_alias` is written under a key from which it is not read.
             try:
-                return self._encode_keys(given, strict=strict, by_alias=False)
+                return self._encode_keys(given, strict=strict, tolerant=tolerant, by_alias=False)
             except (ValueChanged, ValidationError):
                 raise refusal from None
 
-    def _encode_keys(self, given: Any, *, strict: bool, by_alias: bool) -> tuple[bytes, bytes, Any]:
+    def _encode_keys(self, given: Any, *, strict: bool, tolerant: bool, by_alias: bool) -> tuple[bytes, bytes, Any]:
         try:
             checked = self.validate(given, strict=True)
         except ValidationError:
@@ -176,19 +191,34 @@ class JsonType:
         # Validators may change a value on purpose, so only a loss of information is refused here: Pydantic itself drops
         # the unknown keys of a TypedDict, and rounds a number that is given for a float.
         for difference in self._differences(given, checked):
-            if _is_loss(difference):
-                raise ValueChanged(_describe(difference), difference.path)
+            if _is_loss(difference, tolerant=tolerant):
+                raise ValueChanged(refusal_of(difference), difference.path)
         # Pydantic does not validate the fields of a value that is already an instance of a model. Decoding does.
-        found = self._differences(checked, arrived := self._read_bare(encoded))
-        for difference in found:
-            if not self._is_accepted(difference):
-                if _MASK in encoded and any(map(_is_secret, parts(difference.sent))):
-                    raise ValueChanged("a secret would arrive as asterisks; let the task look it up")
-                raise ValueChanged(_describe(difference), difference.path)
-        if found and self._may_warn:
+        arrived, trailer = self._received(checked, encoded, tolerant=tolerant)
+        if not (found := self._differences(checked, arrived)):
+            return encoded, trailer, checked
+        if tolerant and trailer and not all(map(self._is_tolerated, found)):
+            # The traits may be the cause. In one ZoneInfo, both passes through a repeated hour are the same key.
+            found, trailer = self._differences(checked, self._read_bare(encoded)), b""
+        changes = list(beyond_tuples(found, self._allows_list))
+        for difference in filterfalse(self._is_tolerated, found) if tolerant else changes:
+            if _MASK in encoded and any(map(_is_secret, parts(difference.sent))):
+                raise ValueChanged("a secret would arrive as asterisks; let the task look it up")
+            raise ValueChanged(refusal_of(difference, is_untyped=self._is_untyped(difference)), difference.path)
+        if changes and self._may_warn and not strict:
             self._may_warn = False
-            logger.warning("%s changes: %s; annotate it with its exact type", self._subject, _change(found[0]))
-        return encoded, trailer_for(checked, arrived) if self._may_have_traits else b"", checked
+            logger.warning("%s changes: %s; annotate it with its exact type", self._subject, change_of(changes[0]))
+        return encoded, trailer, checked
+
+    def _received(self, sent: Any, encoded: bytes, *, tolerant: bool) -> tuple[Any, bytes]:
+        """Returns what the receiver gets from the value's JSON and its trailer, and that trailer."""
+        arrived = self._read_bare(encoded)
+        if not (self._may_have_traits and (trailer := trailer_for(sent, arrived, may_lose_zones=tolerant))):
+            return arrived, b""
+        try:
+            return with_traits(arrived, trailer), trailer
+        except OverflowError:
+            raise ValueChanged("a datetime would leave the range of years in its time zone; give it UTC") from None
 
     def _dump(self, value: object, *, by_alias: bool = True) -> bytes:
         return self._write(value, by_alias=by_alias, round_trip=True, warnings=False)
@@ -204,17 +234,23 @@ class JsonType:
 
     def _arrives(self, value: object, encoded: bytes) -> bool:
         try:
-            return all(map(self._is_accepted, self._differences(value, self.read(encoded))))
+            return not any(beyond_tuples(self._differences(value, self.read(encoded)), self._allows_list))
         except ValidationError:
             return False
 
-    def _is_accepted(self, difference: Difference) -> bool:
-        kind, path, sent, arrived = difference
+    def _allows_list(self, path: Path) -> bool:
+        return self._layout.is_untyped(path) or self._layout.allows_any_sequence(path)
+
+    def _is_untyped(self, difference: Difference) -> bool:
+        kind, path, _, _ = difference
+        return kind in (Kind.TYPE, Kind.ITEMS) and self._layout.is_untyped((*path, 0) if kind is Kind.ITEMS else path)
+
+    def _is_tolerated(self, difference: Difference) -> bool:
+        """Whether a result may change in this way."""
+        _, path, sent, arrived = difference
         if isinstance(sent, tuple | deque) and isinstance(arrived, list) and self._layout.allows_any_sequence(path):
-            return all(map(self._is_accepted, self._differences(list(sent), arrived, path)))
-        path = (*path, 0) if kind is Kind.ITEMS else path
-        is_converted = kind in (Kind.TYPE, Kind.ITEMS)
-        return is_converted and self._layout.is_untyped(path) and _is_plain_json(difference)
+            return all(map(self._is_tolerated, self._differences(list(sent), arrived, path)))
+        return self._is_untyped(difference) and _is_plain_json(difference)
 
 
 def _read_with_traits(read: Callable[[bytes], Any], encoded: bytes) -> Any:
@@ -240,16 +276,16 @@ def _without_bare_models(read: Callable[[bytes], Any], encoded: bytes) -> Any:
     return value
 
 
-def _is_loss(difference: Difference) -> bool:
+def _is_loss(difference: Difference, *, tolerant: bool) -> bool:
     """Whether validation has lost information, and not merely converted a value."""
     sent, arrived = difference.sent, difference.arrived
     if difference.kind is Kind.BASE_CLASS:
         return True
     if difference.kind is Kind.KEYS:
         return len(arrived) < len(sent) and arrived.keys() <= sent.keys()
+    is_rounded = isinstance(sent, int | Decimal | Fraction) and isinstance(arrived, float) and arrived == float(sent)
     # The float 0.1 is not equal to Decimal("0.1"), but it has all its digits.
-    is_rounded = isinstance(sent, int | Decimal) and isinstance(arrived, float) and arrived == float(sent)
-    return is_rounded and Decimal(repr(arrived)) != sent
+    return is_rounded and not (tolerant and (isinstance(sent, Fraction) or Decimal(repr(arrived)) == sent))
 
 
 def _is_plain_json(difference: Difference) -> bool:
@@ -279,30 +315,3 @@ def _has_plain_json(part: object) -> bool:
 
 def _is_secret(part: object) -> bool:
     return hasattr(part, "get_secret_value")
-
-
-def _change(difference: Difference) -> str:
-    """Says what changes, and where. It names types and keys, but no values, because those may be confidential."""
-    sent, arrived = (type(one).__name__ for one in (difference.sent, difference.arrived))
-    place = ".".join("(key)" if key is EVERY_ITEM else str(key) for key in difference.path)
-    if difference.kind in (Kind.TYPE, Kind.BASE_CLASS):
-        what = f"a {sent} would arrive as a {arrived}"
-    elif difference.kind is Kind.KEYS:
-        what = f"a {sent} with {len(difference.sent)} keys would arrive with {len(difference.arrived)}"
-    else:
-        what = f"a {sent} would arrive with another value"
-    return f"{what}: at {place}" if place else what
-
-
-def _describe(difference: Difference) -> str:
-    if isinstance(difference.sent, Iterator):
-        advice = "an iterator can be read only once, so send a list"
-    elif difference.kind is Kind.KEYS:
-        advice = "declare every key, and use keys that differ as strings"
-    elif difference.kind is Kind.BASE_CLASS:
-        advice = "name the subclass in the annotation, as in `Base | Subclass`, or convert the value"
-    elif difference.kind in (Kind.TYPE, Kind.ITEMS):
-        advice = "annotate it with one exact type, or give each member of its union a Literal field"
-    else:
-        advice = "an alias, an exclusion, a serializer or a validator changes it; use a type that reads what it writes"
-    return f"{_change(difference)}; {advice}"

@@ -6,7 +6,7 @@ import weakref
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from dataclasses import replace
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, Any, Generic, NoReturn, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
 
 from raftsched.client.attempt import current
 from raftsched.client.calls.child_calls import signal_request
@@ -18,7 +18,7 @@ from raftsched.client.messages.convert_schedules import upstream_keys
 from raftsched.client.messages.default_retry import default_source
 from raftsched.client.messages.fields import build, checked_request_id
 from raftsched.client.messages.names import key_fields
-from raftsched.client.messages.task_payloads import known_tasks
+from raftsched.client.messages.task_payloads import CONVERSION, known_tasks
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.cancels import Cancel, CancelById, CancelByKey, CancelByName, OutgoingCancel
 from raftsched.client.tasks.limits import TaskLimits
@@ -91,14 +91,9 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
     def send(self, /, *args: P.args, **kwargs: P.kwargs) -> "Sent[R_co]":
         """Registers a job that calls the function with these arguments, and returns the job's handle.
 
-        Raises InvalidField for an argument that does not match its annotation, and the errors of `Client.create`.
-
-        An argument that would not arrive equal is refused too, except for these changes:
-
-        * A value without an annotation, under `Any` or in a bare `dict` arrives as plain JSON. `bytes`, NaN and
-          infinity are refused there.
-        * A `Sequence` arrives as a list.
-        * A Pydantic model is validated again.
+        Raises InvalidField for an argument that does not match its annotation or would not arrive equal, and the errors
+        of `Client.create`. Without an exact annotation, only JSON's own types arrive equal, and a tuple arrives as a
+        list. A Pydantic model is validated again.
         """
         return send_calls(self._origin, [self.prepare(*args, **kwargs)], self._request_id, self._sender)[0]
 
@@ -107,8 +102,17 @@ class Task(TaskSchedules[P], Generic[P, R_co]):
         return (await asend_calls(self._origin, [self.prepare(*args, **kwargs)], self._request_id, self._sender))[0]
 
     def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> "TaskCall[R_co]":
-        """Checks and encodes a call for `send_many`, `spawn` or a workflow, and sends nothing. Raises InvalidField."""
-        payload = self._body.codec.encode_arguments(args, kwargs)
+        """Checks and encodes a call for `send_many`, `spawn` or a workflow, and sends nothing. Raises InvalidField.
+
+        In a handler, an argument that lacks an exact annotation is refused only when the call is used. A spawn or a
+        cleanup that the journal already has does not use its calls, so it never fails for that reason.
+        """
+        try:
+            payload = self._body.codec.encode_arguments(args, kwargs)
+        except InvalidField as refusal:
+            if current.running.get() is None or not refusal.metadata.items() >= CONVERSION.items():
+                raise
+            return TaskCall(self, functools.partial(_refuse, refusal))
         source = self._default_source if self._settings.get("retry") is None else "own"
         if self._own_settings or source != "usual":
             payload.rules = payload.rules._replace(own_settings=self._own_settings, retry_source=source)
@@ -452,6 +456,10 @@ def handle_from(job_id: int | None, task_name: str, is_new: bool) -> Sent[Any]:
     return Sent(task, outgoing, 0)
 
 
+def _refuse(refusal: InvalidField) -> NoReturn:
+    raise refusal
+
+
 def _with_upstream_ids(settings: dict[str, Any]) -> dict[str, Any]:
     """Returns the settings with a copy of `depends_on`, in which job ids replace handles.
 
@@ -492,10 +500,11 @@ def _outgoing(
         # Silently ignoring a call's own request_id or sender could duplicate jobs, or bypass an outbox.
         if call.request_id not in (None, request_id) or call.task._sender not in (None, sender):
             raise InvalidField("give request_id and sender to send_many, for all calls", field=f"calls[{index}]")
+    specs = [call.spec for call in calls]
     if calls:
         current.note_send(calls[0].task.name, request_id)
     generated = origin._releasable_id(sender) if request_id is None and calls else None
-    outgoing = Outgoing([call.spec for call in calls], generated or checked_request_id(request_id), origin)
+    outgoing = Outgoing(specs, generated or checked_request_id(request_id), origin)
     return outgoing, [Sent(call.task, outgoing, index) for index, call in enumerate(calls)]
 
 

@@ -7,9 +7,12 @@ The traits travel as JSON in the document's trailer (`messages/trailers.py`). Th
 A datetime has the name of its zone. A class or a mapping has an object, in which "-" lists a model's unset fields. A
 collection has an array, with a single item if all its items agree. A mapping whose keys are not strings counts as a
 collection of its keys and values. A part that arrives as plain JSON has no traits.
+
+A zone without a name that ZoneInfo can load cannot travel, so its times keep only their UTC offset.
 """
 
 import dataclasses
+import functools
 import itertools
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Set
@@ -27,11 +30,14 @@ from raftsched.client.tasks.differences import ValueChanged
 
 _UNSET = "-"
 _WITHOUT_TRAITS = frozenset({str, int, bool, float, bytes, type(None), date, Decimal, UUID})
+# dateutil's classes for "the zone of this host", in which botocore returns its times. Nobody has chosen that zone, and
+# the receiver's host may have another, so the offset says all that such a time means.
+_HOST_ZONES = ("tzlocal", "tzwinlocal")
 
 
-def trailer_for(sent: Any, arrived: Any) -> bytes:
+def trailer_for(sent: Any, arrived: Any, *, may_lose_zones: bool) -> bytes:
     """Returns the trailer of a value whose JSON decodes to `arrived`; empty without traits. Raises ValueChanged."""
-    traits = _traits(sent, arrived)
+    traits = _Finder(may_lose_zones).of(sent, arrived)
     return b"" if traits is None else trailer_of(to_json(traits))
 
 
@@ -40,77 +46,95 @@ def with_traits(value: Any, document: bytes) -> Any:
     return _restored(value, from_json(data)) if (data := trailer_data(document)) else value
 
 
-def _traits(sent: Any, arrived: Any) -> Any:
-    kind = type(arrived)
-    if kind in _WITHOUT_TRAITS:
-        return None
-    if kind is dict and type(sent) is dict:
-        return _of_mapping(sent, arrived)
-    if hasattr(kind, "__pydantic_root_model__"):
-        return _of_model(sent, arrived) if hasattr(sent, "__pydantic_fields_set__") else None
-    if isinstance(arrived, datetime):
-        return _zone_name(sent) if isinstance(sent, datetime) else None
-    if isinstance(arrived, time) and isinstance(sent, time) and sent.tzinfo and not arrived.tzinfo:
-        raise ValueChanged("a time of day would lose its time zone; send the zone beside it, or send a datetime")
-    if isinstance(arrived, list | tuple | deque):
-        return _of_items(sent, arrived) if isinstance(sent, list | tuple | deque) else None
-    if dataclasses.is_dataclass(kind):
-        return _of_named(_attributes(sent), _attributes(arrived)) if isinstance(sent, kind) else None
-    if isinstance(arrived, Mapping):
-        return _of_mapping(sent, arrived) if isinstance(sent, Mapping) else None
-    if isinstance(arrived, Set) and isinstance(sent, Set):
-        return _of_set(sent, arrived)
-    return _of_items(sent, sent) if isinstance(arrived, Iterator) and isinstance(sent, list | tuple) else None
+class _Finder:
+    """Finds the traits that a value has, and that the copy from its bare JSON lacks."""
+
+    __slots__ = ("_may_lose_zones",)
+
+    def __init__(self, may_lose_zones: bool) -> None:
+        self._may_lose_zones = may_lose_zones
+
+    def of(self, sent: Any, arrived: Any) -> Any:
+        kind = type(arrived)
+        if kind in _WITHOUT_TRAITS:
+            return None
+        if kind is dict and type(sent) is dict:
+            return self._of_mapping(sent, arrived)
+        if hasattr(kind, "__pydantic_root_model__"):
+            return self._of_model(sent, arrived) if hasattr(sent, "__pydantic_fields_set__") else None
+        if isinstance(arrived, datetime):
+            return self._zone_name(sent) if isinstance(sent, datetime) else None
+        if isinstance(arrived, time) and isinstance(sent, time) and sent.tzinfo and not arrived.tzinfo:
+            raise ValueChanged("a time of day would lose its time zone; send the zone beside it, or send a datetime")
+        if isinstance(arrived, list | tuple | deque):
+            return self._of_items(sent, arrived) if isinstance(sent, list | tuple | deque) else None
+        if dataclasses.is_dataclass(kind):
+            return self._of_named(_attributes(sent), _attributes(arrived)) if isinstance(sent, kind) else None
+        if isinstance(arrived, Mapping):
+            return self._of_mapping(sent, arrived) if isinstance(sent, Mapping) else None
+        if isinstance(arrived, Set) and isinstance(sent, Set):
+            return self._of_set(sent, arrived)
+        return self._of_items(sent, sent) if isinstance(arrived, Iterator) and isinstance(sent, list | tuple) else None
+
+    def _of_model(self, sent: BaseModel, arrived: BaseModel) -> Any:
+        traits = self._of_named(sent.__dict__, arrived.__dict__)
+        if unset := arrived.__pydantic_fields_set__ - sent.__pydantic_fields_set__:
+            return {_UNSET: sorted(unset), **traits} if traits else {_UNSET: sorted(unset)}
+        return traits
+
+    def _of_named(self, sent: Mapping[str, Any], arrived: Mapping[str, Any]) -> Any:
+        found = {}
+        for name, part in arrived.items():
+            if type(part) not in _WITHOUT_TRAITS and (traits := self.of(sent.get(name), part)) is not None:
+                found[name] = traits
+        return found or None
+
+    def _of_mapping(self, sent: Mapping[Any, Any], arrived: Mapping[Any, Any]) -> Any:
+        for key in arrived:
+            if type(key) is not str:
+                return self._of_items(sent.items(), arrived.items())
+        return self._of_named(sent, arrived)
+
+    def _of_items(self, sent: Iterable[Any], arrived: Iterable[Any]) -> Any:
+        if _WITHOUT_TRAITS.issuperset(map(type, arrived)):
+            return None
+        found = list(map(self.of, sent, arrived))
+        return None if not any(found) else found[:1] if found.count(found[0]) == len(found) else found
+
+    def _of_set(self, sent: Set[Any], arrived: Set[Any]) -> Any:
+        if _WITHOUT_TRAITS.issuperset(map(type, arrived)):
+            return None
+        copies = {item: item for item in arrived}
+        found = self._of_items(sent, [copies.get(item, item) for item in sent])
+        if found is not None and len(found) > 1:
+            raise ValueChanged("the items of a set differ in their time zones or unset fields; send a list")
+        return found
+
+    def _zone_name(self, moment: datetime) -> str | None:
+        """Returns None for a naive time, and for a time that travels with only its offset, which the JSON has."""
+        if (zone := moment.tzinfo) is None:
+            return None
+        # The second attribute is that of pytz.
+        name: str | None = getattr(zone, "key", None) or getattr(zone, "zone", None)
+        if name is not None and _is_zone_name(name):
+            return name
+        if zone.utcoffset(None) is not None or self._may_lose_zones or type(zone).__name__ in _HOST_ZONES:
+            return None
+        what = f"a {type(zone).__name__}" if name is None else f"whose key {name!r} is not the name of a zone"
+        raise ValueChanged(
+            f"a datetime would lose its time zone, {what}; convert it with astimezone(UTC), or to a zone such as"
+            " ZoneInfo('Europe/Berlin')"
+        )
 
 
-def _of_model(sent: BaseModel, arrived: BaseModel) -> Any:
-    traits = _of_named(sent.__dict__, arrived.__dict__)
-    if unset := arrived.__pydantic_fields_set__ - sent.__pydantic_fields_set__:
-        return {_UNSET: sorted(unset), **traits} if traits else {_UNSET: sorted(unset)}
-    return traits
-
-
-def _of_named(sent: Mapping[str, Any], arrived: Mapping[str, Any]) -> Any:
-    found = {}
-    for name, part in arrived.items():
-        if type(part) not in _WITHOUT_TRAITS and (traits := _traits(sent.get(name), part)) is not None:
-            found[name] = traits
-    return found or None
-
-
-def _of_mapping(sent: Mapping[Any, Any], arrived: Mapping[Any, Any]) -> Any:
-    for key in arrived:
-        if type(key) is not str:
-            return _of_items(sent.items(), arrived.items())
-    return _of_named(sent, arrived)
-
-
-def _of_items(sent: Iterable[Any], arrived: Iterable[Any]) -> Any:
-    if _WITHOUT_TRAITS.issuperset(map(type, arrived)):
-        return None
-    found = list(map(_traits, sent, arrived))
-    return None if not any(found) else found[:1] if found.count(found[0]) == len(found) else found
-
-
-def _of_set(sent: Set[Any], arrived: Set[Any]) -> Any:
-    if _WITHOUT_TRAITS.issuperset(map(type, arrived)):
-        return None
-    copies = {item: item for item in arrived}
-    found = _of_items(sent, [copies.get(item, item) for item in sent])
-    if found is not None and len(found) > 1:
-        raise ValueChanged("the items of a set differ in their time zones or unset fields; send a list")
-    return found
-
-
-def _zone_name(moment: datetime) -> str | None:
-    """Returns None for a naive time, and for a fixed offset, which the JSON has."""
-    if (zone := moment.tzinfo) is None:
-        return None
-    # The second attribute is that of pytz.
-    name = getattr(zone, "key", None) or getattr(zone, "zone", None)
-    if name is None and zone.utcoffset(None) is None:
-        raise ValueChanged(f"a datetime would lose its time zone, a {type(zone).__name__}; give it a ZoneInfo, or UTC")
-    return name
+@functools.lru_cache(maxsize=1_024)
+def _is_zone_name(key: str) -> bool:
+    """A zone that was read from a file may have any key, such as "local"."""
+    try:
+        ZoneInfo(key)
+    except (KeyError, OSError, ValueError):
+        return False
+    return True
 
 
 def _attributes(value: Any) -> dict[str, Any]:
@@ -147,7 +171,11 @@ def _with_restored_items(value: Any, traits: list[Any]) -> Any:
         return getattr(value, "_make", type(value))(items)
     restored = list(items)
     value.clear()
-    (value.update if isinstance(value, dict | set) else value.extend)(restored)
+    if isinstance(value, dict):
+        # A Counter would count the pairs of a list.
+        value.update(dict(restored))
+    else:
+        (value.update if isinstance(value, set) else value.extend)(restored)
     return value
 
 

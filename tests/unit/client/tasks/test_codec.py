@@ -235,10 +235,12 @@ def test_an_argument_never_arrives_as_another_member_of_its_union(annotation: An
         echo.prepare(mistaken)
 
 
-def test_an_untyped_part_of_a_union_arrives_as_plain_json() -> None:
+def test_an_untyped_part_of_a_union_takes_only_plain_json() -> None:
     for annotation in (int | dict[str, Any], int | dict):
         echo = echo_of(annotation)
-        assert echo.arguments(echo.prepare({"at": ADA.born}).spec.payload) == {"value": {"at": "1815-12-10"}}
+        assert echo.arguments(echo.prepare({"at": (1, "a")}).spec.payload) == {"value": {"at": [1, "a"]}}
+        with pytest.raises(InvalidField, match=r"a date would arrive as a str: at value\.at;"):
+            echo.prepare({"at": ADA.born})
 
 
 def test_a_decorator_may_take_the_arguments_positionally() -> None:

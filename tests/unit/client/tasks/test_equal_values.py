@@ -2,7 +2,7 @@
 
 import json
 import math
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from datetime import date, datetime
@@ -175,12 +175,12 @@ def test_values_arrive_that_are_not_equal_even_to_their_own_copy() -> None:
         (list[Annotated[Decimal, PlainSerializer(float)]], [Decimal(1) / 3], "value.0"),
         (Annotated[int, AfterValidator(lambda cents: 100 * cents)], 1, "value"),
         (Any, b"abcd", "value"),
-        (Any, (1, {b"abcd"}), "value"),
+        (Any, (1, {b"abcd"}), "value.1"),
         (dict, {"ratio": math.nan}, "value.ratio"),
         (dict, {1: "a", "1": "b"}, "value"),
         (Address, {"city": "Ulm", "street": "Hafengasse"}, "value"),
         (float, 2**53 + 1, "value"),
-        (Sequence[Hidden], (Hidden(dry_run=True),), "value"),
+        (Sequence[Hidden], (Hidden(dry_run=True),), "value.0.dry_run"),
         (list[int] | tuple[int, ...], (1,), "value"),
         (set[str | date], {date(2026, 1, 1)}, "value"),
     ],
@@ -198,20 +198,40 @@ def test_a_value_that_would_change_is_refused(annotation: Any, value: Any, place
     ("annotation", "value", "arrived"),
     [
         (Any, (1, date(2026, 1, 1)), [1, "2026-01-01"]),
-        (dict, {1: {"b", "a"}}, {"1": ["a", "b"]}),
+        (dict, {1: {"a"}}, {"1": ["a"]}),
         (set, {date(2026, 1, 1)}, {"2026-01-01"}),
-        (Sequence[Cat] | None, (Cat("Tom"),), [Cat("Tom")]),
-        (dict[str, Sequence[Sequence[int]]], {"a": ((1,), ())}, {"a": [[1], []]}),
+        (Any, deque([1]), [1]),
+        (Any, Decimal("9.99"), "9.99"),
         (Sequence, (date(2026, 1, 1),), ["2026-01-01"]),
     ],
 )
-def test_a_change_that_the_annotation_asks_for_is_logged_once(
+def test_a_wide_annotation_refuses_an_argument_and_converts_a_result(
     annotation: Any, value: Any, arrived: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     echo = echo_of(annotation)
+    with pytest.raises(InvalidField, match="would arrive"):
+        echo.prepare(value)
+    assert not caplog.text
     for _ in range(2):
-        assert echo.arguments(echo.prepare(value).spec.payload) == {"value": arrived}
+        assert echo.decode_result(echo._body.codec.encode_result(value)) == arrived
     assert caplog.text.count("annotate it with its exact type") == 1
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "arrived"),
+    [
+        (Any, (1, {"a": (2, ())}), [1, {"a": [2, []]}]),
+        (Sequence[Cat] | None, (Cat("Tom"),), [Cat("Tom")]),
+        (dict[str, Sequence[Sequence[int]]], {"a": ((1,), ())}, {"a": [[1], []]}),
+    ],
+)
+def test_a_tuple_may_arrive_as_a_list(
+    annotation: Any, value: Any, arrived: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    echo = echo_of(annotation)
+    assert echo.arguments(echo.prepare(value).spec.payload) == {"value": arrived}
+    assert echo.decode_result(echo._body.codec.encode_result(value)) == arrived
+    assert not caplog.text
 
 
 def test_a_tuple_for_a_sequence_is_a_valid_default_and_result() -> None:

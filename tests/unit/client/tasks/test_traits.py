@@ -2,17 +2,29 @@
 
 import json
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
+from functools import partial
+from importlib.resources import files
+from time import tzset
 from typing import Annotated, Any, Literal, NamedTuple
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
 import pytest
+from dateutil import tz
 from pydantic import BaseModel, Field, RootModel, TypeAdapter
 
-from raftsched.client import App, IdempotencyConflict, InvalidField, PlainFailure, SignalConflict, TaskCall
+from raftsched.client import (
+    App,
+    IdempotencyConflict,
+    InvalidField,
+    PlainFailure,
+    SignalConflict,
+    TaskCall,
+    current_context,
+)
 from raftsched.client.calls.child_calls import signal_request
 from raftsched.client.flows.values import StepCodec
 from raftsched.client.messages.task_payloads import TaskPayload
@@ -88,6 +100,7 @@ def step_codec(annotation: Any) -> StepCodec:
         (list[datetime], [NINE, NINE.astimezone(UTC), IN_TOKYO, NINE.replace(tzinfo=None)]),
         (frozenset[Visit], frozenset({Visit(NINE)})),
         (dict[datetime, datetime], {NINE: IN_TOKYO}),
+        (Counter[datetime], Counter({NINE: 40, NINE + timedelta(hours=1): 2})),
         (dict[str, tuple[datetime, ...]], {"-": (NINE,), "a": ()}),
         (RootModel[list[datetime]], RootModel[list[datetime]]([NINE])),
         (Patch, Patch(name=None)),
@@ -114,7 +127,7 @@ def test_sequences_iterables_and_signals_keep_their_zones() -> None:
 
 @pytest.mark.parametrize(
     ("annotation", "value"),
-    [(Any, NINE), (dict, {"patch": Patch()}), (datetime, NINE.astimezone(UTC)), (Cat, Cat("Tom"))],
+    [(Any, {"at": "09:00"}), (datetime, NINE.astimezone(UTC)), (Cat, Cat("Tom"))],
 )
 def test_a_value_without_traits_has_no_trailer(annotation: Any, value: Any) -> None:
     assert echo_of(annotation).prepare(value).spec.payload.endswith(b"}")
@@ -138,6 +151,78 @@ def test_a_zone_that_cannot_arrive_is_refused() -> None:
         echo_of(set[datetime]).prepare({NINE, IN_TOKYO})
     with pytest.raises(PlainFailure, match="lacks the time zone 'Mars/Olympus'"):
         echo_of(datetime).arguments(b'{"value":"2030-01-01T00:00:00Z"}' + trailer_of(b'{"value":"Mars/Olympus"}'))
+
+
+def from_file(key: str | None) -> ZoneInfo:
+    with (files("tzdata.zoneinfo.Europe") / "Berlin").open("rb") as file:
+        return ZoneInfo.from_file(file, key=key)
+
+
+@pytest.mark.parametrize("zone", [Nameless(), *map(from_file, (None, "local", "/etc/localtime", "Europe"))], ids=str)
+def test_a_zone_without_a_name_is_refused_in_a_send_and_an_offset_in_a_result(zone: tzinfo) -> None:
+    nine, echo = NINE.replace(tzinfo=zone), echo_of(datetime)
+    for send in (echo.prepare, partial(signal_request, "go")):
+        with pytest.raises(InvalidField, match=r"would lose its time zone, .*astimezone\(UTC\)"):
+            send(nine)
+    steps = [codec.decode(codec.encode(nine)) for codec in map(step_codec, (datetime, Any))]
+    for arrived in (echo.decode_result(echo._body.codec.encode_result(nine)), *steps):
+        assert arrived.isoformat() == nine.isoformat()
+
+
+@pytest.fixture(params=["Europe/Berlin", "UTC"])
+def host_zone(request: pytest.FixtureRequest) -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", request.param)
+        tzset()
+        yield
+    tzset()
+
+
+@pytest.mark.usefixtures("host_zone")
+@pytest.mark.parametrize("zone", [tz.tzlocal, tz.tzutc])
+def test_the_times_of_botocore_are_valid_everywhere_and_the_same_in_every_run(zone: Callable[[], tzinfo]) -> None:
+    # The last is in the second pass through Berlin's repeated hour.
+    times = [datetime.fromtimestamp(at, zone()) for at in (1_894_000_000, 1_910_000_000, 1_919_295_000)]
+    app, seen = App(), []
+
+    def untyped():
+        return {"Contents": [{"LastModified": at} for at in times]}
+
+    def wide() -> dict[str, Any]:
+        return untyped()
+
+    def exact() -> list[datetime]:
+        return times
+
+    @app.task
+    def flow(given: list[datetime]) -> list[datetime]:
+        context = current_context()
+        steps = [context.step(one.__name__, one) for one in (untyped, wide, exact)]
+        seen.append([part.isoformat() for part in parts([given, steps]) if isinstance(part, datetime)])
+        assert [at.isoformat() for at in context.wait(signal="go")] == seen[0][:3]
+        return times
+
+    with LocalCluster(app) as cluster:
+        sent = flow.send(times)
+        cluster.run_until_idle()
+        sent.signal("go", times)
+        cluster.run_until_idle()
+        assert [at.isoformat() for at in sent.result(0)] == seen[0][:3]
+    assert seen == [[at.isoformat() for at in times] * 4] * 2
+
+
+class LikePytz(tz.tzoffset):
+    """pytz has one object for each offset of a zone, so both passes through a repeated hour can be keys."""
+
+    zone = "Europe/Berlin"
+
+
+def test_the_sender_compares_the_copy_with_its_zones() -> None:
+    visits = {datetime(2030, 10, 27, 2, 30, tzinfo=LikePytz(None, offset_s)): 1 for offset_s in (7_200, 3_600)}
+    echo = echo_of(dict[datetime, int])
+    with pytest.raises(InvalidField, match="a dict with 2 keys would arrive with 1"):
+        echo.prepare(visits)
+    assert echo.decode_result(echo._body.codec.encode_result(visits)) == visits
 
 
 def test_other_whitespace_is_no_trailer() -> None:
