@@ -1,8 +1,7 @@
 """Masks secrets in the text that leaves a process: log lines, errors, and the captured output of handlers.
 
 Code that reads a secret from a setting registers it here, and code that lets text out calls `mask`, before it truncates
-the text. Access tokens, webhook secrets, private keys and the passwords of URLs and connection strings are also
-recognized by their form, without being registered.
+the text. The secrets of `secret_forms.py` are recognized without being registered.
 
 A secret that could be ordinary text, such as "abc" or "password", is masked only directly after its label, as in
 "key=abc". Masking it everywhere would garble the text, and the gaps would reveal the secret.
@@ -18,13 +17,13 @@ import base64
 import json
 import re
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache
 from itertools import accumulate
 from typing import NamedTuple
 from urllib.parse import quote, quote_plus, unquote, unquote_plus, urlsplit
 
-from raftsched.common.access_tokens import TOKEN_PREFIX
+from raftsched.common import secret_forms
 
 MASK = "***"
 # A secret of this length is assumed to be unguessable. It is also the minimum length of a token in a node's settings.
@@ -41,66 +40,8 @@ _ASSIGNS = r"""(?:\s*[:=]\s*[\\"']*|\\*["']\s*[:,]\s*\[?\\*["'])"""
 _IN_HTML = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "'": "&#x27;"})
 _WORD = re.compile(r"[A-Za-z0-9]+")
 _BASE64 = re.compile(r"([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?")
+_ANY_BASE64 = re.compile(r"[A-Za-z0-9+/_-]{8,}+={0,2}")
 _PUBLIC_HEADER = re.compile(r"accept(-.*)?|content-.*|host|user-agent", re.IGNORECASE)
-# Digits before parameters are a port, as in "http://h:8080?email=a@b".
-NO_PORT = r"(?![0-9]++[?;])"
-_URL_USER = rf"""://[^\s"/:\[?]*+:{NO_PORT}"""
-# A password may have an unescaped "@" or "/", which is often why an error quotes it. Digits before a "/" are a port.
-_URL_PASSWORD = r"""[0-9]*+[^\s"@/][^\s"@/]*+/[^\s"@:]*+(?:@[^\s"/]*)?|[^\s"/]+"""
-# Its only group is the password.
-URL_LOGIN = f"{_URL_USER}({_URL_PASSWORD})@"
-_QUERY_PASSWORD = r"""[?&][Pp]assword=([^\s"'&]+)"""
-# A connection string of JDBC, ODBC or .NET separates its fields by ";", and may have a value in braces.
-_FIELD_NAMES = ("password=", "Password=", "PASSWORD=", "pwd=", "Pwd=", "PWD=")
-_FIELD_PASSWORD = r"""((?:\{[^\s"}]{0,256}\}|[^\s"';])[^\s"';]*)"""
-_UNFINISHED_FIELD_PASSWORD = r"""(\{[^\s"}]*+|(?:\{[^\s"}]*+\})?[^\s"';]*+)\Z"""
-# A first field needs the ";" after it, which tells it from source code such as "connect(Password=word)".
-_FIRST_PASSWORD = r"""Password=([^\s"';]{1,256})"""
-# PostgreSQL's connection string separates its fields by spaces. Only another of its fields beside the password tells
-# it from source code. The value may be in quotes, as may that of the variable PGPASSWORD.
-_LIBPQ_FIELD = "(?:host|port|user|dbname|sslmode)="
-_AFTER_LIBPQ_FIELD = rf"{_LIBPQ_FIELD}[^\s,]{{1,200}} +password="
-_WORD_PASSWORD = r"""'(?:\\.|[^'\\\n]){1,256}'|\\?"[^\s",][^"\n]{0,256}"|[^\s"']{1,256}"""
-_UNFINISHED_WORD_PASSWORD = r"""'(?:\\.|[^'\\\n]){0,256}['\\]?|\\?"[^"\n]{0,256}|[^\s"']{0,256}"""
-# The secrets that are recognized by their form. Each pattern comes with a literal part, which is much faster to search
-# for. Its first group is the secret.
-_FORMS = (
-    (TOKEN_PREFIX, re.compile(rf"({TOKEN_PREFIX}[0-9a-f]{{32,}})")),
-    ("whsec_", re.compile(r"(whsec_[A-Za-z0-9+/]{32,}=*)")),
-    ("://", re.compile(URL_LOGIN)),
-    ("assword=", re.compile(_QUERY_PASSWORD)),
-    *((name, re.compile(f"; ?{name}{_FIELD_PASSWORD}")) for name in _FIELD_NAMES),
-    ("Password=", re.compile(f"{_FIRST_PASSWORD};")),
-    (" password=", re.compile(f"{_AFTER_LIBPQ_FIELD}({_WORD_PASSWORD})")),
-    ("password=", re.compile(f"password=({_WORD_PASSWORD})(?<!,) +{_LIBPQ_FIELD}")),
-    ("PGPASSWORD=", re.compile(f"PGPASSWORD=({_WORD_PASSWORD})")),
-    (
-        "PRIVATE KEY-----",
-        re.compile(
-            r"(-----BEGIN [A-Z ]*PRIVATE KEY-----(?:(?:\s|\\+[rn])*[A-Za-z0-9+/=]{16,})+"
-            r"(?:[\w\s+/=\\]{0,32}-----END [A-Z ]*PRIVATE KEY-----)?)"
-        ),
-    ),
-)
-# The same secrets, unfinished at the end of a text. They match only after their public prefix, so that ordinary text
-# which ends in "w" or "-" is not held back.
-_UNFINISHED_FORMS = (
-    (TOKEN_PREFIX, re.compile(rf"({TOKEN_PREFIX}[0-9a-f]*)\Z")),
-    ("whsec_", re.compile(r"(whsec_[A-Za-z0-9+/]*=*)\Z")),
-    ("://", re.compile(rf"{_URL_USER}({_URL_PASSWORD})\Z")),
-    ("assword=", re.compile(rf"{_QUERY_PASSWORD}\Z")),
-    *((name, re.compile(f"; ?{name}{_UNFINISHED_FIELD_PASSWORD}")) for name in _FIELD_NAMES),
-    ("Password=", re.compile(rf"{_FIRST_PASSWORD}\Z")),
-    (
-        "password=",
-        re.compile(rf"(?<![?&;])password=({_UNFINISHED_WORD_PASSWORD}|(?:{_WORD_PASSWORD})(?<!,) +[a-z]{{0,7}})\Z"),
-    ),
-    ("PGPASSWORD=", re.compile(rf"PGPASSWORD=({_UNFINISHED_WORD_PASSWORD})\Z")),
-    (
-        "PRIVATE KEY-----",
-        re.compile(r"(-----BEGIN [A-Z ]*PRIVATE KEY-----[\w\s+/=\\]*(?:-{1,5}(?:E[A-Z ]*-{0,4})?)?)\Z"),
-    ),
-)
 # `TextMask` holds back at most this many characters. An RSA key of 16,384 bits has about 13,000.
 LONGEST_SECRET = 16 * 1024
 # `TextMask` looks this far back for a secret's label or public prefix.
@@ -200,6 +141,29 @@ def mask_strong(text: str) -> str:
     return _masked(text, [one for one in _found_in(text) if len(one.text) >= _STRONG_LENGTH and not one.label])
 
 
+def mask_value(name: str, value: str, hide: Callable[[str], str] = mask) -> str:
+    """Like `hide`, for the value of a field or a variable, whose name may say that all of it is a secret."""
+    label, masked = f'"{name}": "', hide(value)
+    starts = (start for start, _ in secret_forms.spans_in(label + masked[:_LONGEST_LABEL]))
+    return MASK if name and len(label) in starts else masked
+
+
+def mask_document(plain: object, hide: Callable[[str], str] = mask, name: str = "") -> object:
+    """Applies `hide` to all text in the value of a JSON document, including bytes that it has as Base64."""
+    if isinstance(plain, dict):
+        return {hide(key): mask_document(value, hide, key) for key, value in plain.items()}
+    if isinstance(plain, list):
+        return [mask_document(item, hide) for item in plain]
+    if not isinstance(plain, str):
+        return plain
+    if len(plain) % 4 == 0 and _ANY_BASE64.fullmatch(plain):
+        text = base64.urlsafe_b64decode(plain).decode(errors="surrogateescape")
+        if (masked := hide(text)) != text:
+            encode = base64.b64encode if "+" in plain or "/" in plain else base64.urlsafe_b64encode
+            return encode(masked.encode(errors="surrogateescape")).decode()
+    return mask_value(name, plain, hide) if name else hide(plain)
+
+
 def written_forms(secret: str) -> set[bytes]:
     """Returns the secret as it is, and as URLs, JSON, HTML, Python, Base64 and a shell's trace write it."""
     encoded = secret.encode(errors="surrogateescape")
@@ -237,6 +201,7 @@ class TextMask:
         ends_in_host = any(start == cut and text.startswith("@", end) for start, end in spans)
         if is_last and len(text) - cut >= _TELLING_PREFIX and len(text) > begin and not ends_in_host:
             spans = sorted([*spans, (cut, len(text))])
+        cut = min(cut, max(secret_forms.start_of_open_value(text), begin))
         for start, end in reversed(spans):
             if start < cut < end:
                 cut = start
@@ -249,7 +214,7 @@ class TextMask:
 def _start_of_possible_secret(text: str) -> int:
     """Returns the first position from which the rest of the text may be the beginning of a secret."""
     earliest = max(len(text) - LONGEST_SECRET, 0)
-    matches = [form.search(text, earliest) for literal, form in _UNFINISHED_FORMS if literal in text]
+    matches = [form.search(text, earliest) for literal, form in secret_forms.UNFINISHED_FORMS if literal in text]
     for spelling in _registered_spellings():
         if text.endswith("\n") and "\n" not in spelling.text:
             continue
@@ -358,8 +323,8 @@ def _masked(text: str, found: list[_Spelling]) -> str:
 
 
 def _spans(text: str, found: list[_Spelling]) -> list[tuple[int, int]]:
-    patterns = [form for literal, form in _FORMS if literal in text] + [_pattern(one) for one in found]
-    return sorted(match.span(1) for pattern in patterns for match in pattern.finditer(text)) if patterns else []
+    registered = [match.span(1) for one in found for match in _pattern(one).finditer(text)]
+    return sorted([*secret_forms.spans_in(text), *registered])
 
 
 def _replaced(text: str, spans: list[tuple[int, int]]) -> str:
@@ -382,7 +347,7 @@ def _add(setting: str, spellings: Iterable[_Spelling]) -> None:
 
 def _spellings(secret: str, label: str, *, needs_label: bool = False) -> Iterator[_Spelling]:
     """Yields the secret as URLs, JSON, HTML and Python write it. `label` is the pattern that precedes it."""
-    if not secret or any(form.fullmatch(secret) for _, form in _FORMS):
+    if not secret or (0, len(secret)) in secret_forms.spans_in(secret):
         return
     # A Base64 secret is also masked without its padding, which a parser of "name=value" may drop.
     if secret.endswith("="):

@@ -9,6 +9,7 @@ import operator
 from collections.abc import Sequence
 from functools import lru_cache
 
+from raftsched.common.masking import mask_strong
 from raftsched.dispatch.lease_features import ENCODED_FEATURES
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import disk_refusal, levels, utf8
@@ -55,6 +56,8 @@ MAX_KNOWN_SETTINGS = 1_000
 _PAYLOAD_HEADER_BYTES = 2
 _NO_TIME = f"must be 0–{MAX_MS - 1:,} ms since 1970"
 RESULT_TOO_LARGE = "raftsched.ResultTooLarge"
+# An error is masked before it is cut, so that no part of a secret remains. This much of it is searched.
+_MASKED_ERROR_LENGTH = 2 * ERROR_MAX_BYTES
 
 
 def lease_message(
@@ -211,11 +214,20 @@ def _without_too_large(completed: worker_pb2.Completed, too_large: worker_pb2.Fa
 def fail_commands(fail: worker_pb2.Fail) -> list[tuple[command_pb2.Command, int]]:
     """Returns the commands for a Fail message. Raises ProtocolViolation."""
     count = _check_items(len(fail.failures), "fail.failures")
+    _mask_errors(fail.failures)
     parts = [fail.failures[first : first + FAILED_AT_ONCE] for first in range(0, count, FAILED_AT_ONCE)]
     commands = [(command, len(part)) for part in parts if (command := _in_blocks(part)) is not None]
     if commands and len(commands) == len(parts):
         return commands
     return in_parts(*fail_command(fail))
+
+
+def _mask_errors(failures: Sequence[worker_pb2.Failure]) -> None:
+    """Masks secrets in place, because any program can be a worker. Most messages have none, which one search shows."""
+    errors = "\n".join({one.error[:_MASKED_ERROR_LENGTH] for one in failures})
+    if mask_strong(errors) != errors:
+        for one in failures:
+            one.error = mask_strong(one.error[:_MASKED_ERROR_LENGTH])
 
 
 def caused_by_suspension(fail: worker_pb2.Fail) -> list[worker_pb2.Failure]:
@@ -353,11 +365,13 @@ def note_commands(notes: Sequence[worker_pb2.Note], field: str) -> list[tuple[co
     parts: list[list[worker_pb2.Note]] = [[]]
     part_bytes = 0
     for number, note in enumerate(notes):
+        _mask_output(note)
         output_bytes = _cut_output(note)
         if note.warning:
-            note.warning = note.warning[:ERROR_MAX_LENGTH]
+            note.warning = mask_strong(note.warning[:_MASKED_ERROR_LENGTH])[:ERROR_MAX_LENGTH]
         if note.HasField("progress"):
-            note.progress.message = note.progress.message[:PROGRESS_MESSAGE_MAX_LENGTH]
+            message = mask_strong(note.progress.message[:_MASKED_ERROR_LENGTH])
+            note.progress.message = message[:PROGRESS_MESSAGE_MAX_LENGTH]
         try:
             check_note(note, f"{field}[{number}]")
         except InvalidField as error:
@@ -368,6 +382,15 @@ def note_commands(notes: Sequence[worker_pb2.Note], field: str) -> list[tuple[co
         parts[-1].append(note)
         part_bytes += output_bytes
     return [(command_pb2.Command(keep_notes=command_pb2.KeepNotes(notes=part)), len(part)) for part in parts]
+
+
+def _mask_output(note: worker_pb2.Note) -> None:
+    head, tail = note.output_head, note.output
+    if len(head) + len(tail) > LONG_OUTPUT_MAX_BYTES:
+        # This bounds the search.
+        _cut_output(note)
+        head, tail = note.output_head, note.output
+    note.output_head, note.output = head and mask_strong(head), tail and mask_strong(tail)
 
 
 def _cut_output(note: worker_pb2.Note) -> int:
@@ -441,7 +464,7 @@ def renew_command(session: int, heartbeat: worker_pb2.Heartbeat, grant_timeout_m
         sequence=heartbeat.sequence,
         draining=heartbeat.draining,
         is_stalled=heartbeat.is_stalled,
-        warning=heartbeat.warning[:ERROR_MAX_LENGTH],
+        warning=heartbeat.warning and mask_strong(heartbeat.warning[:_MASKED_ERROR_LENGTH])[:ERROR_MAX_LENGTH],
     )
     return command_pb2.Command(renew=renew)
 

@@ -1,45 +1,34 @@
-"""Refuses the payload of a shell command that seems to hold a password, because every viewer can read a payload."""
+"""Builds the *hidden form* of a shell job's payload, which has only the program and the user, and refuses it as input.
+
+The form carries its own flag, so it is recognized wherever it has been in between, such as in an editor or a file.
+`cli/worker/shell_payload.py` has the format of a real payload.
+"""
 
 import json
-from collections.abc import Iterator
+from typing import Any
 
-from raftsched.common.secret_forms import is_secret
-from raftsched.common.shell_passwords import PASSWORD_ADVICE, password_places
 from raftsched.model.errors import InvalidField
-
-# A search holds the GIL, for up to 2 µs per character. So it covers only this much of one payload.
-_SEARCHED_LENGTH = 65_536
-# The fixed cost of searching a text, in characters.
-_TEXT_COST = 32
-_NAMED_PLACES, _PLACE_MAX_LENGTH = 5, 60
+from raftsched.model.main_program import shortened
 
 
-def refuse_passwords(payload: bytes) -> None:
-    """Raises InvalidField, which names the places and never quotes a value. A payload of another format passes."""
-    places: list[str] = []
-    left = _SEARCHED_LENGTH
-    for name, text in _texts(payload):
-        if left <= 0:
-            break
-        variable, searched = name[:left], text[:left]
-        left -= len(variable) + len(searched) + _TEXT_COST
-        if not variable:
-            places += password_places(searched)
-        elif is_secret(variable, searched) or password_places(searched):
-            # What follows an equals sign is probably a value.
-            places.append(variable.partition("=")[0])
-    if places:
-        named = " and ".join(place[:_PLACE_MAX_LENGTH] for place in places[:_NAMED_PLACES])
-        raise InvalidField(f"seems to hold a password, in {named}. {PASSWORD_ADVICE}", field="payload")
+def hidden_form(payload: bytes) -> bytes:
+    """Returns what callers get who may not see the command. A payload of another format shows nothing."""
+    document = _document(payload)
+    command, user = (one if isinstance(one := document.get(key), str) else None for key in ("command", "user"))
+    hidden = {"command": shortened(command or ""), "user": user, "hidden": True}
+    return json.dumps(hidden, ensure_ascii=False).encode(errors="replace")
 
 
-def _texts(payload: bytes) -> Iterator[tuple[str, str]]:
-    """Yields the command, each variable with its name, and the input. `cli/worker/shell_payload.py` has the format."""
+def refuse_hidden_form(payload: bytes) -> None:
+    """Raises InvalidField for a hidden form, even an edited one, because it would take the real command's place."""
+    if b'"hidden"' in payload and "hidden" in _document(payload):
+        message = "lacks the command's arguments, env and stdin, which were hidden from its reader"
+        raise InvalidField(f"{message}; read the job with a role that may change it", field="payload")
+
+
+def _document(payload: bytes) -> dict[str, Any]:
     try:
-        document = json.loads(payload, parse_int=str, parse_float=str)
+        document = json.loads(payload)
     except (ValueError, RecursionError):
-        return
-    if isinstance(document, dict):
-        variables = env.items() if isinstance(env := document.get("env"), dict) else ()
-        for part in ([("", document.get("command"))], variables, [("", document.get("stdin"))]):
-            yield from ((name, text) for name, text in part if isinstance(text, str))
+        return {}
+    return document if isinstance(document, dict) else {}

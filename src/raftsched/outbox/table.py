@@ -32,7 +32,7 @@ from raftsched.client.types.values import JobSpec
 from raftsched.inputs import validate
 from raftsched.inputs.job_keys import checked_policy
 from raftsched.inputs.settings import job_settings, profile_bytes
-from raftsched.inputs.shell_payloads import refuse_passwords
+from raftsched.inputs.shell_payloads import refuse_hidden_form
 from raftsched.model import errors as node_errors
 from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.model.limits import LABELS_MAX_COUNT, NAME_MAX_LENGTH, REQUEST_ID_MAX_LENGTH
@@ -216,6 +216,6 @@ def check_job(job: job_pb2.Job, request_id: str = "") -> None:
         for key, value in job.labels.items():
             validate.check_label(key, value)
         if job.handler == SHELL_HANDLER:
-            refuse_passwords(job.payload)
+            refuse_hidden_form(job.payload)
     except node_errors.InvalidField as error:
         raise InvalidField(error.message, field=error.field) from None

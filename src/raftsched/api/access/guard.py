@@ -1,9 +1,10 @@
 """Authorizes every API call. The gRPC interceptor passes calls through `Guard`, whether they come by gRPC or HTTP.
 
 `Guard` identifies the caller and finds its grant. It checks the grant's role, restricts the request and the response to
-the grant's namespace and queues, and applies the grant's rate limits. The cluster's access mode decides what a failed
-check does: OPEN skips the checks, and ENFORCE raises the refusal. OBSERVE runs every step on a copy, and records each
-refusal and each change to a request or a response. Open streams are authorized again when grants change or expire.
+the grant's namespace and queues, hides shell commands, and applies the grant's rate limits. The cluster's access mode
+decides what a failed check does: OPEN skips the checks, and ENFORCE raises the refusal. OBSERVE runs every step on a
+copy, and records each refusal and each change to a request or a response. Open streams are authorized again when grants
+change or expire.
 """
 
 import asyncio
@@ -18,7 +19,7 @@ from typing import Any, cast
 
 from google.protobuf.message import Message
 
-from raftsched.api.access import required_roles, response_filter
+from raftsched.api.access import hidden_commands, required_roles, response_filter
 from raftsched.api.access.identities import Identity, identify
 from raftsched.api.access.initial_grants import InitialGrants
 from raftsched.api.access.request_scope import check_jobs, confine
@@ -280,6 +281,8 @@ class Guard:
             )
         else:
             response = await behaviour(request, cast("RpcContext", call))
+        if grant is not None:
+            await hidden_commands.hide(self._core.store, response, grant)
         if call.mode == ACCESS_MODE_OBSERVE:
             await self._observe_response(call, request, response)
         if (
@@ -316,7 +319,11 @@ class Guard:
         """Records the call if ENFORCE would not have given it this response."""
         self.record(call, str(call.not_found or ""))
         grant = call.identity.grant
-        if call.recorded or grant is None or not grant.namespace or not required_roles.rule_of(call.method).reads:
+        if call.recorded or grant is None or not required_roles.rule_of(call.method).reads:
+            return
+        if await hidden_commands.hide(self._core.store, copy.deepcopy(response), grant):
+            self.record(call, "With roles enforced, the response hides the arguments of shell commands.")
+        if call.recorded or not grant.namespace:
             return
 
         async def copied(_request: Any, _context: RpcContext) -> Any:
@@ -452,6 +459,7 @@ class Guard:
         required_roles.check_role(grant, rule, call.method)
         if request is None or grants.is_cluster_admin(grant):
             return ""
+        hidden_commands.restrict_search(request, grant)
         return await confine(self._gate, grant, rule, request, call.context)
 
     def _has_changed(self, call: Call) -> bool:

@@ -10,10 +10,11 @@ from typing import NamedTuple
 from raftsched.api.alerts.redaction import Redactor
 from raftsched.model import alerts
 from raftsched.model.failure_groups import main_line
+from raftsched.model.main_program import shortened
 from raftsched.state.queries.executions import attempts_of, get_execution, output_of, own_payload
 from raftsched.state.queries.jobs import get_whole_job
 from raftsched.store.environment import View
-from raftsched.store.jobs.shell_commands import command_of_job
+from raftsched.store.jobs.shell_commands import PAYLOAD_BYTES, command_in
 from raftsched.v1.alert_pb2 import ALERT_KIND_SILENT, ALERT_KIND_STANDARD_ERROR, Alert
 
 # The handler of shell workers. The output of other handlers is an application's log, which messages do not quote.
@@ -30,6 +31,7 @@ class Details(NamedTuple):
     output: str = ""
     # The replacement for Alert.error.
     error: str = ""
+    # Only its program, as in "pg_dump …".
     command: str = ""
 
 
@@ -45,7 +47,7 @@ def read_details(view: View, alert: Alert) -> Details:
     if job is None and is_command:
         # The secrets of a deleted job are unknown, so its output cannot be masked.
         return Details(worker)
-    redactor = Redactor((run and own_payload(view, run)) or (job.payload if job else b""))
+    redactor = Redactor(payload := (run and own_payload(view, run)) or (job.payload if job else b""))
     # The stored error may be cut within a secret, so its last word is dropped unless the whole error is known.
     if run and alert.error and run.row.error.startswith(alert.error):
         stored = run.row.error
@@ -60,7 +62,7 @@ def read_details(view: View, alert: Alert) -> Details:
     stored = redactor.mask(stored)[: alerts.ERROR_MAX_LENGTH]
     if not is_command:
         return Details(worker, main_line(error), error=stored)
-    command = redactor.mask(command_of_job(view, alert.job_id))
+    command = shortened(command_in(payload[:PAYLOAD_BYTES]))
     if alert.kind == ALERT_KIND_STANDARD_ERROR:
         return Details(worker, "", stored, stored, command)
     # The error of a failed command ends with its output. After a timeout, only the attempt has the output.

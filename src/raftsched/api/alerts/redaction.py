@@ -1,7 +1,7 @@
 """Masks a job's secrets in the error and output that an alert message quotes.
 
-A message leaves the cluster for readers who may not see the job. `masking.py` knows only a process's own secrets, so
-this module adds what `secret_forms.py` recognizes in the job's payload and in the text itself.
+A message leaves the cluster for readers who may not see the job. So the secrets in the job's payload are masked too,
+and a secret that is recognized once is masked wherever it recurs.
 """
 
 import json
@@ -10,18 +10,21 @@ from collections.abc import Iterator
 from typing import Any
 from urllib.parse import quote, unquote
 
-from raftsched.common import masking
-from raftsched.common.secret_forms import FORMS, is_secret
+from raftsched.common import masking, secret_forms
 
-# Matches NAME=value, "name": "value" and --name value. The lookahead lets a value contain a further assignment.
-_ASSIGNMENT = re.compile(
-    r"""(?<![\w-])(?:(?P<option>--[\w-]{1,100}+)[ \t]++|(?P<name>[\w-]{1,100}+)(?:=|["'][ \t]*+:[ \t]*+))"""
-    r"""(?=(?P<value>"[^"\n]{1,500}+"|'[^'\n]{1,500}+'|[^\s"'&;,|$`-][^\s"'&;,|]{0,500}+))"""
+_SECRET_NAME = re.compile(
+    r"passw(?:or)?d|passphrase|(?<!by)(?<!com)pass(?![a-z])|pwd?$|(?<![a-z])(?:pwd?|auth)(?![a-z])|auth$"
+    r"|secret|token(?!i[sz])|credential|webhook|(?:api|access|private)key|[_.-]keys?(?![a-z])|(?-i:^KEY(?![A-Z]))",
+    re.IGNORECASE,
 )
-# Matches a whole line of YAML or INI. A value of several words needs quotes, since "token: not found" is a message.
-_SETTING = re.compile(
-    r"""^[ \t+-]*+([\w.-]{1,100}+)[ \t]*+[:=][ \t]*+("[^"\n]++"|'[^'\n]++'|[^\s"'$`]\S*+)[ \t]*+$""", re.MULTILINE
+# These names say where, whose or of what kind a secret is, switch a prompt on or off, or are the shell's own.
+_HARMLESS_NAME = re.compile(
+    r"(?:file|path|dir|[_-](?:command|cmd|id|stdin|user|host|port|sock|type|size|length|age|expiry|ttl))\Z"
+    r"|\A(?-i:(?:OLD)?PWD\Z|--no-|--ask-)",
+    re.IGNORECASE,
 )
+# A path, a switch, or a value that is masked already.
+_HARMLESS_VALUE = re.compile(r"~?(?:/[a-z0-9_.-]++){2,}|(?i:true|false|yes|no|none|on|off)|[0-9]?|\*++")
 # A shorter secret is masked only as a whole word, because it may be a part of many others.
 _DISTINCT_LENGTH = 6
 # A shell worker cuts long output at any byte, which may be within a secret.
@@ -74,21 +77,20 @@ def _secrets_of(payload: bytes) -> Iterator[str]:
         elif isinstance(value, list):
             waiting += ((name, item) for item in value)
         elif isinstance(value, str):
-            if is_secret(name, value):
+            if _is_secret(name, value):
                 yield value
             yield from _secrets_in(value)
 
 
+def _is_secret(name: str, value: str) -> bool:
+    """Whether a field of a payload looks like a secret. A message can spare more than an error, so a hint is enough."""
+    is_harmless = _HARMLESS_NAME.search(name) or _HARMLESS_VALUE.fullmatch(value.strip("\"'"))
+    return bool(_SECRET_NAME.search(name)) and not is_harmless
+
+
 def _secrets_in(text: str) -> Iterator[str]:
-    for found in _ASSIGNMENT.finditer(text):
-        if is_secret(found["option"] or found["name"], value := found["value"].strip("\"'")):
-            yield value
-    yield from (value.strip("\"'") for name, value in _SETTING.findall(text) if is_secret(name, value))
-    for _, form in FORMS:
-        for word in form.findall(text):
-            # A quote within the word either belongs to it, or ends a command that is itself in quotes.
-            pieces = [*filter(None, re.split("[\"']", word))]
-            yield from (*pieces[:1], word.strip("\"'"), re.sub(r"\\(.)", r"\1", "".join(pieces)))
+    for start, end in secret_forms.spans_in(text):
+        yield text[start:end].strip("\"'")
 
 
 def _spellings(secret: str) -> Iterator[str]:

@@ -5,6 +5,7 @@ afterwards. A later claim of the same key then returns the stored result. Keys c
 and can join sets.
 """
 
+import json
 import os
 from collections.abc import Callable, Sequence
 from functools import lru_cache
@@ -19,6 +20,7 @@ from raftsched.api.core_gate import CoreGate
 from raftsched.api.executions.key_reads import KeyReads
 from raftsched.api.executions.long_polls import MAX_IDS, deadline_s_of
 from raftsched.api.jobs.messages import timestamp
+from raftsched.common import masking
 from raftsched.inputs import validate
 from raftsched.inputs.settings import DEFAULT_NAMESPACE
 from raftsched.internal.v1 import command_pb2
@@ -31,6 +33,7 @@ from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.store import keys
 from raftsched.store.executions.dedup_rows import Name
 from raftsched.v1 import dedup_pb2, dedup_pb2_grpc
+from raftsched.v1.child_pb2 import StepError
 
 
 class DedupService(dedup_pb2_grpc.DedupServiceServicer):
@@ -222,6 +225,7 @@ def _complete_command(
         validate.check_id(step.execution_id, "step.execution_id")
         if step.HasField("error"):
             check_error(step.error)
+            _mask(step.error)
     return make(namespace=namespace, key=key, token=token, result=result, step=step)
 
 
@@ -256,3 +260,18 @@ def _check_key(key: str, field: str = "key") -> None:
     if not key:
         raise InvalidField(f"empty; 1–{limits.DEDUP_KEY_MAX_LENGTH} characters are allowed", field=field)
     validate.check_text(key, limits.DEDUP_KEY_MAX_LENGTH, field)
+
+
+def _mask(error: StepError) -> None:
+    """Masks secrets in place, because any program can be a worker. Details without a secret keep their bytes."""
+    error.message = masking.mask_strong(error.message).encode()[: limits.ERROR_MAX_BYTES].decode(errors="ignore")
+    try:
+        document = json.loads(error.details)
+        masked = masking.mask_document(document, masking.mask_strong)
+    except (ValueError, RecursionError):
+        details = masking.mask_strong(error.details.decode(errors="surrogateescape")).encode(errors="surrogateescape")
+    else:
+        compact = json.dumps(masked, ensure_ascii=False, separators=(",", ":")).encode(errors="replace")
+        details = error.details if masked == document else compact
+    # A mask may be longer than its secret.
+    error.details = details if len(details) <= limits.STEP_ERROR_DETAILS_MAX_BYTES else b""

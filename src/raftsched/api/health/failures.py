@@ -13,7 +13,7 @@ from raftsched.model.failure_groups import FailureGroup
 from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.model.phrases import counted, hosts_phrase
 from raftsched.state.queries.failing import Failing, FailingJob, streak_of
-from raftsched.state.queries.failure_groups import failure_group_of
+from raftsched.state.queries.failure_groups import failure_group_of, public_task
 from raftsched.state.queries.jobs import DEFAULT_NAME, get_profile
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
@@ -165,8 +165,7 @@ def _point_to_retry(view: View, job: FailingJob, described: HealthProblem) -> No
 
 def _command_task(view: View, job: FailingJob, handler: str) -> str:
     """Returns the task of a shell job, because all commands have one handler. Returns "" for other jobs."""
-    group = failure_group_of(view, *job.latest) if handler == SHELL_HANDLER else None
-    return group.task if group else ""
+    return public_task(view, *job.latest) if handler == SHELL_HANDLER else ""
 
 
 def place_phrase(namespace: str) -> str:

@@ -14,8 +14,6 @@ from raftsched.store.jobs.shell_commands import command_of_job
 from raftsched.v1.alert_pb2 import Alert
 from raftsched.v1.cluster_pb2 import HealthProblem
 
-_COMMAND_LENGTH = 120
-
 
 def host_problems(hosts: Sequence[Host]) -> list[HealthProblem]:
     command = hosts_command(hosts[-1].namespace) if hosts else ""
@@ -45,10 +43,9 @@ def standard_error_problems(view: View, warnings: Sequence[Alert]) -> list[Healt
     def describe(case: tuple[str, str, str]) -> HealthProblem:
         newest, hosts = alike[case][0], hosts_phrase([alert.queue for alert in alike[case]])
         masked = read_details(view, newest)
-        command = masked.command[:_COMMAND_LENGTH] + "…" * (len(masked.command) > _COMMAND_LENGTH)
         return problem(
             "STANDARD_ERROR",
-            f"A command has written to standard error on {hosts}, although it has succeeded: {command}",
+            f"A command has written to standard error on {hosts}, although it has succeeded: {masked.command}",
             "Read its output, and fix the cause. Remove a harmless warning at its source, as `curl -sS` does.",
             f"execution get {newest.execution_id}",
             since_ms=min(ms_of(alert.raise_time) for alert in alike[case]),

@@ -30,7 +30,7 @@ from raftsched.inputs.settings import (
     job_settings,
     profile_template,
 )
-from raftsched.inputs.shell_payloads import refuse_passwords
+from raftsched.inputs.shell_payloads import refuse_hidden_form
 from raftsched.inputs.timing import check_catch_up_interval, is_hashed_cron
 from raftsched.inputs.weekdays import check_weekdays
 from raftsched.internal.v1 import command_pb2
@@ -386,7 +386,7 @@ class CommandBuilder:
 def _check_shell_payloads(shared: Sequence[_Shared], payloads: Sequence[bytes]) -> None:
     for payload in set(compress(payloads, (one.template.is_shell for one in shared))):
         stop_if_abandoned()
-        refuse_passwords(payload)
+        refuse_hidden_form(payload)
 
 
 def _fingerprint(hashed: bytes, keys: Sequence[str], policies: Sequence[bytes]) -> bytes:

@@ -18,7 +18,7 @@ from raftsched.api.jobs.update import check_identity_kept, update_command
 from raftsched.api.ports import Core
 from raftsched.api.schedules.recurrence import calendars_for, has_exclusions
 from raftsched.api.schedules.tick_wait import wait_for_ticks
-from raftsched.inputs.shell_payloads import refuse_passwords
+from raftsched.inputs.shell_payloads import refuse_hidden_form
 from raftsched.inputs.validate import check_content_type, check_payload, check_request_id, check_text
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import content_types, limits
@@ -154,7 +154,7 @@ class JobLifecycle:
             raise InvalidField("contradicts ignore_overlap; set only one of them", field="refuse_overlap")
         profile = await _profile_for_payload(self._gate, request, context)
         if profile is not None and profile.handler == SHELL_HANDLER:
-            refuse_passwords(request.payload)
+            refuse_hidden_form(request.payload)
         trigger = command_pb2.TriggerJob(
             job=request.id,
             payload=request.payload if request.HasField("payload") else None,

@@ -19,13 +19,11 @@ from raftsched.inputs.canonical import canonical_bytes
 from raftsched.inputs.delays import with_times
 from raftsched.inputs.job_keys import POLICY_FIELDS
 from raftsched.inputs.occurrence_settings import overlap_policy
-from raftsched.inputs.shell_payloads import refuse_passwords
 from raftsched.inputs.timing import resolve_hashed
 from raftsched.inputs.weekdays import check_weekdays
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
-from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.model.job_settings import SETTINGS, JobKind
 from raftsched.state.rules.occurrences.calendars import FindCalendar
 from raftsched.store import keys
@@ -140,9 +138,6 @@ def update_command(
     if not changes_name:
         wanted.ClearField("name")
     if not changes_payload:
-        if wanted.handler == SHELL_HANDLER != stored.handler:
-            with within("job"):
-                refuse_passwords(wanted.payload)
         wanted.ClearField("payload")
     command = create_jobs_command(
         [wanted],

@@ -14,6 +14,7 @@ from raftsched.api.core_gate import ENDS_STREAMS, CoreGate
 from raftsched.api.executions.long_polls import checked_wait_s
 from raftsched.api.output.relay import OutputRelay
 from raftsched.api.output.watches import POLL_S, Chunk, LiveAttempt, Watch, Watches
+from raftsched.common.masking import mask_strong
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.inputs.validate import check_id
 from raftsched.model.errors import ExecutionNotFound, InvalidField, NoQuorum
@@ -132,7 +133,7 @@ class OutputReader:
         offset = cursor.offset if attempt.token == cursor.token else 0
         chunk, remark, is_done = await self._read(request, attempt, watch.live.get(attempt.token), offset, from_end)
         response = GetOutputResponse(
-            text=chunk.data.decode(),
+            text=mask_strong(chunk.data.decode()),
             omitted_bytes=max(0, chunk.offset - offset),
             offset=chunk.offset,
             size=max(chunk.size, chunk.end),

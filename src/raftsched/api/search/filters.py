@@ -16,6 +16,7 @@ from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.failure_groups import GROUP_ID_LENGTH
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.jobs import interned_id, jobs_of_name
+from raftsched.state.queries.search import contents
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.jobs import job_table
@@ -122,6 +123,8 @@ def _check_shared(wanted: JobFilter | ExecutionFilter) -> None:
         if len(getattr(wanted, field)) > PHRASE_MAX_LENGTH:
             raise InvalidField(f"at most {PHRASE_MAX_LENGTH} characters are allowed", field=f"filter.{field}")
     _check_arguments(wanted.arguments)
+    if wanted.HasField("command_queues") and not contents.reads_payloads(wanted):
+        raise InvalidField("needs `text`, `payload_contains` or `arguments`", field="filter.command_queues")
     validate.check_text(wanted.key, limits.JOB_KEY_MAX_LENGTH, "filter.key")
     if len(wanted.labels) > limits.LABELS_MAX_COUNT:
         raise InvalidField(f"at most {limits.LABELS_MAX_COUNT} labels are allowed", field="filter.labels")

@@ -143,8 +143,8 @@ def import_crontab(
     column; - reads standard input. A shell worker runs the commands: see `raftsched worker --help`.
 
     A job is named QUEUE/PROGRAM, such as db1/pg_dump, or by a comment `# name: backup` above its line. It keeps its id,
-    history and pause when its line is edited. If a line is refused, such as @reboot or one that seems to hold a
-    password, it is reported with its reason, and nothing is changed. A repeated import registers only new lines. With
+    history and pause when its line is edited. If a line is refused, such as @reboot, it is reported with its
+    reason, and nothing is changed. A repeated import registers only new lines. With
     --sync an empty file is refused, and a file with only a comment cancels all jobs that were imported from it to this
     queue. An omitted option keeps its value: an existing line keeps its job's, and a new line gets that of the earlier
     imports; see --reset.

@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
 from raftsched.common.saved_text import decode_text
-from raftsched.common.shell_passwords import PASSWORD_ADVICE, is_secret_setting, masked_line, password_places
 
 DIALECTS = ("debian", "cronie", "busybox")
 
@@ -213,12 +212,10 @@ class _Reader:
         if _printable(text) != text:
             raise _InvalidLine("the line is not UTF-8 text; save as UTF-8, such as with iconv -f latin1 -t utf-8")
         if in_front := _SETTING_BEFORE_SCHEDULE.match(text):
-            shown = masked_line(in_front[1])
+            shown = in_front[1]
             raise _InvalidLine(f"{shown} belongs on a line of its own, before the schedule; or quote the whole value")
         if assignment := _parse_assignment(text):
             name, value = assignment
-            if is_secret_setting(name, value):
-                raise _InvalidLine(f"{name} seems to hold a password. {PASSWORD_ADVICE}")
             self._environment[name] = value
             return list(_setting_notes(name, value, self._dialect))
         if _LIKE_A_SETTING.match(text):
@@ -241,10 +238,6 @@ class _Reader:
         command, stdin = split_percent(rest, self._dialect)
         if not command.strip():
             raise _InvalidLine("the command is empty before its first %")
-        if places := password_places(rest):
-            raise _InvalidLine(
-                f"the command seems to hold a password, in {' and '.join(places[:5])}. {PASSWORD_ADVICE}"
-            )
         self._copied_bytes += sum(len(name) + len(value) + _SETTING_BYTES for name, value in self._environment.items())
         if self._copied_bytes > _MAX_SETTINGS_MIB << 20:
             raise ValueError(

@@ -17,7 +17,6 @@ from typing import Any
 
 from raftsched.cli.crontab.file import Crontab, Entry, Remark, split_percent
 from raftsched.cli.crontab.matching import Traits
-from raftsched.cli.crontab.programs import program_of
 from raftsched.cli.hosts.labels import HOST_LABEL
 from raftsched.cli.worker.shell_payload import (
     HARMLESS_STATUS_VARIABLE,
@@ -41,6 +40,7 @@ from raftsched.client.messages.payloads import encode_payload
 from raftsched.model import limits
 from raftsched.model.cron_input import is_hashed, resolve_expression
 from raftsched.model.errors import RaftschedError
+from raftsched.model.main_program import program_of
 from raftsched.model.recurrence import CronSchedule
 from raftsched.model.schedule import check_cron, ticks_after
 

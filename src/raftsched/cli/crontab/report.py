@@ -21,7 +21,7 @@ from raftsched.cli.parsing.values import wall_clock_ms
 from raftsched.cli.printing.output import local_time, print_table, shortened
 from raftsched.client import Ensured, EnsureOutcome, FieldDifference
 from raftsched.common.escapes import escape_controls
-from raftsched.common.shell_passwords import masked, masked_line, masked_value
+from raftsched.common.masking import mask, mask_value
 
 _SHOWN_RUNS = 3
 
@@ -133,7 +133,7 @@ def _lacks_stderr_report(one: PlannedJob) -> bool:
 
 
 def _masked(remark: Remark) -> Remark:
-    return Remark(remark.line, masked_line(remark.text), masked(remark.reason))
+    return Remark(remark.line, mask(remark.text), mask(remark.reason))
 
 
 def _line(one: PlannedJob, result: Ensured | None, mode: Mode | None, given: Collection[str]) -> Line:
@@ -151,7 +151,7 @@ def _line(one: PlannedJob, result: Ensured | None, mode: Mode | None, given: Col
     else:
         word = "would replace" if mode.dry_run else "replaced"
     entry, runs = one.line.entry, next_runs(one.spec, wall_clock_ms(), _SHOWN_RUNS)
-    return Line(entry.line, word, masked(entry.text), one.spec.name or "", job_id, runs, one.line.traits.user, reason)
+    return Line(entry.line, word, mask(entry.text), one.spec.name or "", job_id, runs, one.line.traits.user, reason)
 
 
 def _differences(one: PlannedJob, given: Collection[str]) -> list[str]:
@@ -226,9 +226,9 @@ def _with_masked_payload(result: Ensured, one: PlannedJob) -> Ensured:
             ("stdin", old.stdin, new.stdin),
             ("user", old.user or "", new.user or ""),
         ):
-            differences += [FieldDifference(f"payload.{name}", masked(before), masked(after))] * (before != after)
+            differences += [FieldDifference(f"payload.{name}", mask(before), mask(after))] * (before != after)
         for name in sorted(old.env.keys() | new.env.keys()):
             values = old.env.get(name), new.env.get(name)
-            shown = ("" if value is None else masked_value(name, value) or '""' for value in values)
+            shown = ("" if value is None else mask_value(name, value) or '""' for value in values)
             differences += [FieldDifference(f"payload.env.{name}", *shown)] * (values[0] != values[1])
     return replace(result, differences=tuple(differences))

@@ -63,6 +63,8 @@ def read_payload(payload: bytes) -> ShellPayload:
         ) from None
     if not isinstance(document, dict):
         raise InvalidPayload('the payload must be a JSON object, such as {"command": "df -h"}')
+    if "hidden" in document:
+        raise InvalidPayload("the command was hidden from its reader; read it with a role that may change it", "hidden")
     if unknown := sorted(document.keys() - _KEYS):
         meant = similar_keys(unknown[0], _KEYS)
         hint = f"did you mean {meant[0]}?" if meant else f"known are {', '.join(_KEYS)}"

@@ -122,7 +122,7 @@ class _Writer(Shapes):
             value = type(value)(masking.mask(value.decode(errors="surrogateescape")).encode(errors="surrogateescape"))
         if not isinstance(value, BaseException):
             plain, shape = super().split(value)
-            return _masked(plain), shape
+            return masking.mask_document(plain), shape
         if not any(one is value for one in self._errors):
             if len(self._errors) >= self._max_errors:
                 raise ValueError("too many errors")
@@ -301,15 +301,8 @@ def _attributes(error: BaseException) -> Iterator[tuple[str, object]]:
                 # A built-in's unset slot reads as None, but setting it to None changes the error's text.
                 if value is not None or kind.__module__ != "builtins":
                     yield name, value
-    yield from vars(error).items()
-
-
-def _masked(plain: object) -> object:
-    if isinstance(plain, dict):
-        return {masking.mask(key): _masked(value) for key, value in plain.items()}
-    if isinstance(plain, list):
-        return [_masked(item) for item in plain]
-    return masking.mask(plain) if isinstance(plain, str) else plain
+    for name, value in vars(error).items():
+        yield name, masking.mask_value(name, value) if type(value) is str else value
 
 
 def _text(value: object) -> str:

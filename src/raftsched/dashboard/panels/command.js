@@ -10,7 +10,7 @@ import { card, code, facts, notice } from "../ui/layout.js";
 
 /** @typedef {{command: string, stdin?: unknown, env?: Record<string, unknown> | null, user?: unknown}} Command */
 
-const COMMAND_KEYS = ["command", "stdin", "env", "user"];
+const COMMAND_KEYS = ["command", "stdin", "env", "user", "hidden"];
 
 /**
  * Returns undefined for another handler, and for a payload that the parts of a command would not show in full.
@@ -55,6 +55,7 @@ export function payloadCard(owner, note) {
     block(visible(shell.command)),
     facts({
       User: shell.user ? asText(shell.user) : "The worker's own",
+      Arguments: "hidden" in shell && "Hidden, because your role may neither create nor run the jobs of this queue",
       Input: !!shell.stdin && block(asText(shell.stdin)),
       Variables: lines.length > 0 && lines,
       "Standard error": reports !== undefined && (asText(reports) === "1" ? "Is reported" : "Is not reported"),

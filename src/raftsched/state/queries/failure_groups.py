@@ -11,6 +11,7 @@ from raftsched.model.failure_groups import (
     minor_group,
 )
 from raftsched.model.handler_sets import CRONTAB_SOURCE_LABEL, DECLARED_AS_LABEL, SHELL_HANDLER
+from raftsched.model.main_program import shortened
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.search.contents import place_of_payload
 from raftsched.store import keys, rows
@@ -51,6 +52,10 @@ class Grouper:
             return True
         return group == self._id_by_command(execution, execution_row, failure)
 
+    def public_task(self, execution: int, execution_row: bytes) -> str:
+        task = self._task(execution, execution_row, has_lines=True)
+        return shortened(task.command or task.name) if task.source in ("line", "program") else task.name
+
     def _id_by_command(self, execution: int, execution_row: bytes, failure: Failure) -> str | None:
         task = self._task(execution, execution_row, has_lines=True)
         if task.source != "line":
@@ -85,6 +90,11 @@ def failure_group_of(view: View, execution: int, execution_row: bytes) -> Failur
     """Returns the group of the execution's last error; None if it has never failed."""
     failure = failure_of(view, execution, execution_row)
     return failure and Grouper(view).group(execution, execution_row, failure)
+
+
+def public_task(view: View, execution: int, execution_row: bytes) -> str:
+    """Returns the task of the execution's failure group, without the arguments of a command."""
+    return Grouper(view).public_task(execution, execution_row)
 
 
 def own_group_id(view: View, execution: int, execution_row: bytes, group: FailureGroup) -> str:

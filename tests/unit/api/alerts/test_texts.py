@@ -8,20 +8,17 @@ import pytest
 from raftsched.api.alerts.details import Details
 from raftsched.api.alerts.redaction import Redactor
 from raftsched.api.alerts.texts import Texts
-from raftsched.api.jobs import convert
 from raftsched.client import AlertKind, Client
 from raftsched.v1.alert_pb2 import Alert, AlertDelivery
 from tests.unit.api.alerts.support import deliver
 from tests.unit.api.support import LocalCore
 from tests.webhook_receiver import Receiver
 
-PAYLOAD = {"command": "backup", "env": {"PGPASSWORD": "correct horse", "PGPORT": 5432}}
+PAYLOAD = {"command": "backup --to vault", "env": {"PGPASSWORD": "correct horse", "PGPORT": 5432}}
 
 
 async def fail_a_command(core: LocalCore, client: Client, error: str) -> int:
-    with pytest.MonkeyPatch.context() as earlier_release:
-        earlier_release.setattr(convert, "refuse_passwords", lambda _: None)
-        job = await client.create("shell.run", name="db1/backup", queue="db1", payload=PAYLOAD)
+    job = await client.create("shell.run", name="db1/backup", queue="db1", payload=PAYLOAD)
     core.fire()
     core.fail(core.lease(core.open_session("db1-77", ("db1",)), ("db1",)), error=error)
     core.machine.commit()
@@ -39,7 +36,7 @@ async def test_a_failed_command_is_quoted_without_its_secrets(
     assert body["text"].splitlines() == [
         "[test] Alert: Job db1/backup has a dead letter. Worker db1-77, queue db1.",
         "```",
-        "$ backup",
+        "$ backup …",
         "exit status 2, output:",
         *["line"] * 9,
         "5432 ***: No space left",
@@ -81,7 +78,7 @@ async def test_a_skipped_run_names_its_queue(core: LocalCore, client: Client, re
             "a b sesame xyz",
             "*** *** ***",
         ),
-        ({"command": 'sh -c "mysql -phunter2" && curl "http://x/?key=sesame"'}, "hunter2 sesame", "*** ***"),
+        ({"command": 'sh -c "mysql -phunter2" && curl "http://x/?key=ses4me"'}, "hunter2 ses4me", "*** ***"),
         ({"env": {"PASSWORD": "unguessable"}}, "the end of its output:\nssable x", "the end of its output:\n… x"),
         ({}, "cannot reach redis://:p@ss@cache:6379/0", "cannot reach redis://:***@cache:6379/0"),
         ({}, "url=https://x/?access_token=abc123&page=2", "url=https://x/?access_token=***&page=2"),

@@ -4,7 +4,6 @@ from datetime import timedelta
 
 import pytest
 
-from raftsched.api.jobs import convert
 from raftsched.client import InvalidField, JobSpec, RetryPolicy
 from tests.unit.api.harness import Harness
 from tests.unit.api.host_runs import connect, run
@@ -75,7 +74,7 @@ async def test_silent_exits_and_further_hosts_hide_no_failure(harness: Harness) 
     problems = (await harness.client.health(linearizable=True)).problems
     assert [one.kind for one in problems] == ["FAILING", "FAILING", "STANDARD_ERROR", "DEAD_LETTERS", "FAILING"]
     assert all("on web0, web1, web2, web3, web4 and 2 more hosts" in problems[at].summary for at in (0, 1, 2, 4))
-    assert problems[2].summary.endswith("pg_dump shop | gzip > shop.gz")
+    assert problems[2].summary.endswith("succeeded: pg_dump …")
     assert problems[4].summary.startswith("21 crontab lines on ")
     assert "stderr: ignore" not in problems[2].next_step
 
@@ -109,9 +108,7 @@ async def test_idle_runs_do_not_hide_a_failure_of_their_own_line_until_it_succee
 
 
 async def test_chatter_comes_after_an_error_and_passwords_are_masked(harness: Harness) -> None:
-    with pytest.MonkeyPatch.context() as earlier_release:
-        earlier_release.setattr(convert, "refuse_passwords", lambda _: None)
-        dump = await add_line(harness, "db1", "dump", "mysqldump -pS3cretPw9 shop | gzip")
+    dump = await add_line(harness, "db1", "dump", "mysqldump -pS3cretPw9 shop | gzip")
     warnings = {dump: "[Warning] a password is insecure\nGot error: S3cretPw9 is wrong\nbye"}
     for name in "abcdef":
         warnings[await add_line(harness, "db1", name, f"tar c /{name}")] = "tar: Removing leading slash"
@@ -119,7 +116,7 @@ async def test_chatter_comes_after_an_error_and_passwords_are_masked(harness: Ha
     harness.fire_after(hours=1)
     run(harness, session, "db1", {}, warnings)
     first = (await harness.client.health(linearizable=True)).problems[0]
-    assert (first.summary.partition(": ")[2], first.error) == ("mysqldump -p*** shop | gzip", "Got error: *** is wrong")
+    assert (first.summary.partition(": ")[2], first.error) == ("mysqldump …", "Got error: *** is wrong")
     why = await harness.client.explain(dump)
     assert any(one.summary.endswith("but wrote to standard error: Got error: *** is wrong.") for one in why.also)
 

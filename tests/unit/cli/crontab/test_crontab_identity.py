@@ -9,7 +9,7 @@ import pytest
 from raftsched.cli.crontab.file import parse_crontab
 from raftsched.cli.crontab.jobs import ImportedJob, ImportOptions
 from raftsched.cli.crontab.plans import ImportPlan, plan_import
-from raftsched.cli.crontab.programs import program_of
+from raftsched.model.main_program import program_of
 from tests.soak import seeds
 
 OPTIONS = ImportOptions("tab", "db1", "UTC")

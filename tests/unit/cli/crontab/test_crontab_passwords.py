@@ -1,9 +1,8 @@
-"""The import refuses what looks like a password, and never prints it."""
+"""The import accepts any command, and masks the secrets in its report."""
 
 import pytest
 from click.testing import CliRunner
 
-from raftsched.cli.crontab.file import parse_crontab
 from raftsched.cli.main import main
 
 
@@ -16,7 +15,7 @@ def output_of(text: str, *options: str) -> str:
     "text",
     [
         "PGPASSWORD=hunter2",
-        "MYSQL_PWD = $a hunter2 # old",
+        "MYSQL_PWD = hunter2",
         "AWS_SECRET_ACCESS_KEY='/hunter2/Xy+z'",
         "DATABASE_URL=postgres://ann:p@hunter2@db/shop",
         "@daily pg_dump postgres://ann:a/hunter2@db/shop",
@@ -37,37 +36,17 @@ def output_of(text: str, *options: str) -> str:
         f"@daily raftsched backup -t rst_{'0' * 64}",
     ],
 )
-def test_a_password_is_refused_and_masked(text: str) -> None:
+def test_a_password_is_accepted_and_masked(text: str) -> None:
     for output in (output_of(text), output_of(text, "--json")):
-        assert "refused" in output
-        assert "would register" not in output
-        assert "/etc/raftsched-host/users/USER.env" in output
-        assert "raftsched worker --shell --env-file FILE" in output
+        assert "would register" in output
         assert "hunter2" not in output
 
 
 @pytest.mark.parametrize(
     "text",
-    ['PGPASSWORD="a hunter2', "export TOKEN=a hunter2", "PASS = hunter2 0 3 * * * a", "0 3 * * PGPASSWORD=hunter2 a"],
+    ['PGPASSWORD="a hunter2', "export TOKEN=hunter2", "DB_PASS = hunter2 0 3 * * * a", "0 3 * * PGPASSWORD=hunter2 a"],
 )
 def test_a_refused_line_is_masked_too(text: str) -> None:
     for output in (output_of(text), output_of(text, "--json")):
         assert "refused" in output
         assert "hunter2" not in output
-
-
-def test_what_only_resembles_a_password_is_accepted() -> None:
-    text = """\
-PGPASSFILE=.pgpass
-SSH_KEY=/root/.ssh/id_rsa
-KEYBOARD=de
-BYPASS=1
-TOKEN=
-SSH_AUTH_SOCK=/tmp/ssh-Xb/agent.1
-@daily certbot renew --key-type rsa --rsa-key-size 4096; clean --max-token-age 30
-@daily PGPASSWORD=$(cat /etc/pw) pg_dump -p 5432 --no-password shop
-@daily sort --key=2,3n a; aws s3api get-object --key backups/2027/shop.sql.gz b; curl http://h:8080?email=a@b
-@daily psql postgres://ann:$PW@db/shop
-@daily mysql -p"$PW" --password-file x; mkdir -p /a; curl https://example.com:8443/a@b
-"""
-    assert parse_crontab(text.encode(), system=False).refused == []

@@ -9,6 +9,7 @@ from functools import partial
 from itertools import count, islice
 
 from raftsched.model import payload_text
+from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.model.payload_arguments import Arguments
 from raftsched.state.queries.jobs import get_profile
 from raftsched.store import keys, rows
@@ -89,6 +90,8 @@ class Contents:
         self._in_payload: dict[tuple[payload_text.Phrase, Table, bytes], bool] = {}
         # A range of job ids that belong to no workflow.
         self._no_steps = range(0)
+        # The queues whose shell commands are searched, or None for all.
+        self._command_queues = {*wanted.command_queues.names} if wanted.HasField("command_queues") else None
 
     @property
     def reads_rows(self) -> bool:
@@ -139,6 +142,10 @@ class Contents:
         return jobs
 
     def _matches(self, packed_job: bytes, job_row: bytes, profile: bytes, payload: tuple[Table, bytes]) -> bool:
+        if self._command_queues is not None:
+            settings = get_profile(self._view, profile)
+            if settings.handler == SHELL_HANDLER and settings.queue not in self._command_queues:
+                payload = self._view.tables.payloads, keys.NO_JOB
         if not self._with_key([packed_job]) or (self._part and not self._is_in_payload(self._part, *payload)):
             return False
         if self._arguments and not self._has_arguments(self._arguments, *payload):

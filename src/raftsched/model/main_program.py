@@ -8,8 +8,6 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from raftsched.common.shell_passwords import masked
-
 # The program is near the beginning. The bounds keep a huge or deeply nested command cheap.
 _READ_LENGTH = 2_000
 _MAX_DEPTH = 3
@@ -67,9 +65,14 @@ _RUNNERS = {("bundle", "exec"), ("poetry", "run"), ("pipenv", "run"), ("uv", "ru
 
 def program_of(command: str) -> str:
     """Returns the program's file name, reduced to letters, digits and `_.+-`. Returns "" if there is none."""
-    programs = [*_programs(masked(command)[:_READ_LENGTH], _MAX_DEPTH)]
+    programs = [*_programs(command[:_READ_LENGTH], _MAX_DEPTH)]
     major = (one for one in programs if not _MINOR.fullmatch(one) and not _INTERPRETERS.fullmatch(one))
     return next(major, programs[0] if programs else "")
+
+
+def shortened(command: str) -> str:
+    """Returns the command as it is shown to those who may not see its arguments, such as "pg_dump …"."""
+    return f"{program_of(command)} …".lstrip()
 
 
 def _programs(command: str, depth: int) -> Iterator[str]:
@@ -126,12 +129,14 @@ def _wrapped(name: str, arguments: Sequence[str]) -> Sequence[str]:
     if name in _WRAPPERS:
         return _operands(arguments, _WRAPPERS[name].options)[_WRAPPERS[name].operands :]
     if _SHELLS.fullmatch(name):
-        return _operands(arguments, "-o -c")
+        script = _operands(arguments, "-o -c")
+        # With -s, the script comes from standard input, and the operands are its arguments.
+        return () if any(re.fullmatch("-[a-z]*s[a-z]*", one) for one in arguments[: -len(script)]) else script
     if _INTERPRETERS.fullmatch(name):
         script = _operands(arguments, "-d -c -I -W -X" if name.startswith(("php", "python")) else "-I")
         options = arguments[: len(arguments) - len(script)]
         code_option = "-r" if name.startswith("php") else "-c" if name.startswith("python") else "-[a-z]*[eE]|--eval"
-        return () if any(re.fullmatch(code_option, one) for one in options) else script
+        return () if any(one == "-" or re.fullmatch(code_option, one) for one in options) else script
     return ()
 
 

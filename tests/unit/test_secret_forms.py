@@ -1,0 +1,110 @@
+"""The one list of secrets: what it masks, what it leaves alone, and that the node applies it for every worker."""
+
+import base64
+import json
+from dataclasses import dataclass
+
+import pytest
+
+from raftsched.api.executions import dedup_service
+from raftsched.client.flows.step_errors import rebuilt_error, stored_error
+from raftsched.common import masking
+from raftsched.dispatch import worker_messages
+from raftsched.v1 import child_pb2, worker_pb2
+
+KEY = "k3Jd8sPq2mZx7Lw9"
+FORMS = [
+    "503 for url: https://api.example.org/rates?api_key={}",
+    "(url: /v1?a=1&accessToken={}&b=2)",
+    "https://maps.example.org/?key={}",
+    "https://s3.example.org/a?X-Amz-Signature={}",
+    "https://blob.example.org/a?sv=1&sig={}",
+    "git clone https://{}@git.example.org/shop.git",
+    "https://hooks.slack.com/services/{}",
+    "GITHUB_TOKEN={} make",
+    "STRIPE_KEY={}",
+    "AWS_SECRET_ACCESS_KEY = {}",
+    "Login(user='ann', password='{}')",
+    "login(token={})",
+    '{{"client_secret": "{}", "a": 1}}',
+    "{{'X-Api-Key': '{}'}}",
+    "db:\n  password: {}\n",
+    "restic --password {} backup",
+    "> Authorization: Basic {}",
+    "got Bearer {} from",
+    "mysqldump -u root -p{} shop",
+    "sshpass -p {} ssh db",
+    "redis-cli -a {} save",
+    "curl -su ann:{} example.org",
+]
+HARMLESS = [
+    "SORT_KEY=name report --auth kerberos --key=2,3n",
+    "https://example.org/?key=daily&page_token=Cg8x9abcdef&sort_key=name&monkey=a1b2c3d4",
+    "ssh://git@example.org and https://firstname.lastname@example.org/",
+    "connect(password=password, token=self.token, api_key=settings.API_KEY)",
+    "token = base64.b64encode(secret)\npassword = getpass()",
+    "token: not found; password: required; the --token option; Bearer authentication",
+    'lease lost token=1234567 {"token": 1234567, "password": null}',
+    "PGPASSFILE=/etc/pgpass PASSWORD_FILE=/run/a1b2c3 USE_TOKEN=true PWD=/srv/app1 API_KEY=$KEY max_tokens=4096",
+    "KeyError: 'user1234', idempotency_key=9f8e7d6c5b4a",
+    "mysql --port 3306; mkdir -p /a; curl -s http://h:8080/a",
+    "Unexpected token '<'; 12 passed",
+]
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_a_secret_is_masked_once_wherever_its_text_is_cut(form: str) -> None:
+    text, masked = form.format(KEY), form.format("***")
+    assert masking.mask(text) == masking.mask(masked) == masked
+    assert json.loads(masking.mask(json.dumps([text, "a"]))) == [masked, "a"]
+    for size in (1, 3, 7):
+        stream = masking.TextMask()
+        pieces = [stream.feed(text[at : at + size]) for at in range(0, len(text), size)]
+        assert "".join(pieces) + stream.feed("", is_last=True) == masked
+
+
+@pytest.mark.parametrize("token", ["ghp_" + KEY, "AKIA" + KEY.upper(), f"eyJ{KEY}.{KEY}.{KEY}"])
+def test_a_well_known_token_needs_no_label(token: str) -> None:
+    assert masking.mask(f"bad ({token})") == "bad (***)"
+
+
+@pytest.mark.parametrize("text", HARMLESS)
+def test_harmless_text_stays(text: str) -> None:
+    assert masking.mask(text) == text
+
+
+def test_the_node_masks_what_a_worker_reports() -> None:
+    text = FORMS[0].format(KEY)
+    for snooze in (False, True):
+        failures = [worker_pb2.Failure(execution_id=one, error=text, snooze=snooze, retry_after_ms=1) for one in (1, 2)]
+        worker_messages.fail_commands(fail := worker_pb2.Fail(failures=failures))
+        assert {one.error for one in fail.failures} == {FORMS[0].format("***")}
+    note = worker_pb2.Note(token=1, execution_id=1, output_head=text, output=text, warning=text)
+    note.output_kind, note.progress.message = worker_pb2.OUTPUT_KIND_FINAL, text
+    ((command, _),) = worker_messages.note_commands([note], "notes")
+    assert command.SerializeToString().count(b"api_key=***") == 4
+
+
+def test_the_node_masks_a_steps_error_and_keeps_its_json() -> None:
+    def details(secret: str) -> dict[str, object]:
+        url = FORMS[0].format(secret)
+        return {"text": url, "bytes": base64.b64encode(url.encode()).decode(), "password": secret, "n": 1.5}
+
+    error = child_pb2.StepError(message=FORMS[0].format(KEY), details=json.dumps(details(KEY)).encode())
+    dedup_service._mask(error)
+    assert (error.message, json.loads(error.details)) == (FORMS[0].format("***"), details("***"))
+
+
+@dataclass
+class Request:
+    url: bytes
+    body: bytes
+
+
+def test_a_steps_error_keeps_no_secret_in_nested_bytes_or_under_a_secrets_name() -> None:
+    error = ConnectionError("refused")
+    vars(error).update(request=Request(f"postgresql://shop:{KEY}@db".encode(), b"\xff\0 kept"), api_key=KEY)
+    assert vars(rebuilt_error(stored_error(error))) == {
+        "request": Request(b"postgresql://shop:***@db", b"\xff\0 kept"),
+        "api_key": "***",
+    }
