@@ -14,11 +14,8 @@ from raftsched.client import Grant, Role
 from raftsched.common.escapes import escape_controls
 
 
-class _Lifetime(click.ParamType):
-    name = "duration"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> timedelta | str:
-        return "never" if value == "never" else timedelta(milliseconds=DURATION.convert(value, param, ctx))
+def _lifetime(text: str) -> timedelta | str:
+    return "never" if text == "never" else timedelta(milliseconds=DURATION(text))
 
 
 COLUMNS = ("name", "kind", "role", "namespace", "queues", "expires", "state", "note")
@@ -48,7 +45,7 @@ grant_options = option_group(
     ),
     click.option(
         "--expires-in",
-        type=_Lifetime(),
+        type=_lifetime,
         metavar="DURATION",
         help="Time until the grant expires, or never.  [default: never]",
     ),

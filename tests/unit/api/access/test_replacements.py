@@ -66,6 +66,8 @@ async def test_each_restriction_is_lifted_by_naming_it(teams: Teams) -> None:
     for option, expected in [
         ("--queue=*", ("shop", ("*",), True)),
         ("--expires-in=never", ("shop", ("*",), False)),
+        ("--expires-in=2d", ("shop", ("*",), True)),
+        ("--expires-in=never", ("shop", ("*",), False)),
         ("--namespace=*", ("", ("*",), False)),
     ]:
         await run(teams, *rotate, option)
