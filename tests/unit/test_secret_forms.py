@@ -7,6 +7,7 @@ from dataclasses import dataclass
 import pytest
 
 from raftsched.api.executions import dedup_service
+from raftsched.cli.worker.shell_process import CommandResult
 from raftsched.client.flows.step_errors import rebuilt_error, stored_error
 from raftsched.common import masking
 from raftsched.dispatch import worker_messages
@@ -71,6 +72,12 @@ def test_a_well_known_token_needs_no_label(token: str) -> None:
 @pytest.mark.parametrize("text", HARMLESS)
 def test_harmless_text_stays(text: str) -> None:
     assert masking.mask(text) == text
+
+
+def test_a_commands_result_keeps_the_key_that_its_error_loses() -> None:
+    output = FORMS[0].format(KEY).encode()
+    ended = CommandResult(1, output, len(output))
+    assert (ended.result(), KEY in ended.describe()) == (output, False)
 
 
 def test_the_node_masks_what_a_worker_reports() -> None:

@@ -141,6 +141,11 @@ def mask_strong(text: str) -> str:
     return _masked(text, [one for one in _found_in(text) if len(one.text) >= _STRONG_LENGTH and not one.label])
 
 
+def mask_result(text: str) -> str:
+    """Like `mask`, for a command's result. A downstream job may need a signed URL or a key in it, so those stay."""
+    return _replaced(text, _spans(text, _found_in(text), only_exact=True))
+
+
 def mask_value(name: str, value: str, hide: Callable[[str], str] = mask) -> str:
     """Like `hide`, for the value of a field or a variable, whose name may say that all of it is a secret."""
     label, masked = f'"{name}": "', hide(value)
@@ -322,9 +327,9 @@ def _masked(text: str, found: list[_Spelling]) -> str:
     return _replaced(text, _spans(text, found))
 
 
-def _spans(text: str, found: list[_Spelling]) -> list[tuple[int, int]]:
+def _spans(text: str, found: list[_Spelling], *, only_exact: bool = False) -> list[tuple[int, int]]:
     registered = [match.span(1) for one in found for match in _pattern(one).finditer(text)]
-    return sorted([*secret_forms.spans_in(text), *registered])
+    return sorted([*secret_forms.spans_in(text, only_exact=only_exact), *registered])
 
 
 def _replaced(text: str, spans: list[tuple[int, int]]) -> str:

@@ -30,7 +30,8 @@ _LIBPQ_FIELD = "(?:host|port|user|dbname|sslmode)="
 _AFTER_LIBPQ_FIELD = rf"{_LIBPQ_FIELD}[^\s,]{{1,200}} +password="
 _WORD_PASSWORD = r"""'(?:\\.|[^'\\\n]){1,256}'|\\?"[^\s",][^"\n]{0,256}"|[^\s"']{1,256}"""
 _UNFINISHED_WORD_PASSWORD = r"""'(?:\\.|[^'\\\n]){0,256}['\\]?|\\?"[^"\n]{0,256}|[^\s"']{0,256}"""
-# The forms that are matched in their own case. Each comes with a literal part, which is much faster to search for.
+# The forms that are masked even in a command's result. Each comes with a literal part, which is much faster to search
+# for, in the same case.
 _EXACT_FORMS = (
     (TOKEN_PREFIX, re.compile(rf"({TOKEN_PREFIX}[0-9a-f]{{32,}})")),
     ("whsec_", re.compile(r"(whsec_[A-Za-z0-9+/]{32,}=*)")),
@@ -154,9 +155,9 @@ _LONGEST_LINE = 4_096
 _compiled = cache(re.compile)
 
 
-def spans_in(text: str) -> Iterator[tuple[int, int]]:
+def spans_in(text: str, *, only_exact: bool = False) -> Iterator[tuple[int, int]]:
     """Yields the start and the end of each secret. They may overlap, and have no order."""
-    lowered = text.lower()
+    lowered = "" if only_exact else text.lower()
     forms = {form for part, forms in _FORMS_BY_PART.items() if part in lowered for form in forms}
     for pattern in (*[form for part, form in _EXACT_FORMS if part in text], *map(_compiled, forms)):
         for found in pattern.finditer(text):

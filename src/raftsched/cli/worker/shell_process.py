@@ -131,7 +131,7 @@ class CommandResult:
 
         If it is too long, returns its tail below a line that says so.
         """
-        output = masking.mask(self.kept_output.decode(errors="surrogateescape")).encode(errors="surrogateescape")
+        output = masking.mask_result(self.kept_output.decode(errors="surrogateescape")).encode(errors="surrogateescape")
         if self.output_bytes == len(self.kept_output) and len(output) <= MAX_SMALL_RESULT_BYTES:
             return output
         heading = f"[the end of {self.output_bytes:,} bytes of output]\n".encode()
