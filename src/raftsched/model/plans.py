@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from raftsched.model.phrases import moment
 from raftsched.model.recurrence import CronSchedule
 from raftsched.model.schedule import next_interval_tick, ticks_after
-from raftsched.model.schedule_annotations import Annotation, annotations_between
+from raftsched.model.schedule_annotations import MAX_EXAMINED_TICKS, Annotation, annotations_between
 from raftsched.model.schedule_words import cron_words, interval_words
 from raftsched.model.zones import TICKS_END_MS
 
@@ -41,13 +41,13 @@ class Plan:
         first_ms = max(self.first_ms, next_interval_tick(self.every_ms, self.first_ms, after_ms))
         return range(first_ms, end_ms, self.every_ms)[:count]
 
-    def marks(self, after_ms: int, until_ms: int) -> tuple[list[Annotation], bool]:
+    def marks(self, after_ms: int, until_ms: int, max_ticks: int = MAX_EXAMINED_TICKS) -> tuple[list[Annotation], bool]:
         """Returns the schedule's annotations in (after_ms, until_ms], and whether the list is complete.
 
         An annotation says where a clock change, a calendar or an exclusion affects the ticks; see
         schedule_annotations.py.
         """
-        return annotations_between(self.cron, after_ms, until_ms) if self.cron is not None else ([], True)
+        return annotations_between(self.cron, after_ms, until_ms, max_ticks) if self.cron is not None else ([], True)
 
 
 def compare_ticks(old_ms: Sequence[int], new_ms: Sequence[int], count: int) -> list[tuple[int, bool, bool]]:

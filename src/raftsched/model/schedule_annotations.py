@@ -4,10 +4,12 @@ Schedule previews, forecasts and `raftsched why` show the annotations; the API c
 time that is skipped when clocks go forward, and a *fold* is local time that repeats when they go back.
 """
 
+from bisect import bisect_left
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from enum import IntEnum
+from functools import cached_property
 from itertools import groupby, islice, takewhile
 
 from raftsched.model.cron import DAY_S, parse_cron
@@ -22,6 +24,7 @@ MAX_ANNOTATIONS = 1_000
 # calendar moves into its range. They move by at most a year, and only in schedules with at most 96 ticks a day, so this
 # limit covers them.
 MAX_EXAMINED_TICKS = 40_000
+_EPOCH = datetime.fromtimestamp(0, UTC)
 
 
 class AnnotationKind(IntEnum):
@@ -60,13 +63,15 @@ class Annotation:
     count: int = 0
 
 
-def annotations_between(schedule: CronSchedule, after_ms: int, until_ms: int) -> tuple[list[Annotation], bool]:
+def annotations_between(
+    schedule: CronSchedule, after_ms: int, until_ms: int, max_ticks: int = MAX_EXAMINED_TICKS
+) -> tuple[list[Annotation], bool]:
     """Returns the annotations in (after_ms, until_ms] in order of time, and whether the list is complete."""
     after_ms = max(after_ms, (schedule.start_ms or after_ms) - 1, year_bounds_s(FIRST_YEAR)[0] * 1000)
     until_ms = min(until_ms, (schedule.end_ms or TICKS_END_MS) - 1, TICKS_END_MS - 1)
     if until_ms <= after_ms:
         return [], True
-    annotations, is_complete = _exclusion_annotations(schedule, after_ms // 1000, until_ms // 1000)
+    annotations, is_complete = _exclusion_annotations(schedule, after_ms // 1000, until_ms // 1000, max_ticks)
     for change in islice(clock_changes(schedule.time_zone, after_ms, until_ms), MAX_ANNOTATIONS + 1):
         plain = Annotation(AnnotationKind.CLOCK_CHANGE, change.start_s * 1000, sentence(change_words(change)))
         annotations += clock_change_annotations(schedule, change) or [plain]
@@ -141,7 +146,9 @@ def _clock_change_annotation(
     return Annotation(kind, change.start_s * 1000, note, tick_s and tick_s * 1000, count=len(walls_s))
 
 
-def _exclusion_annotations(schedule: CronSchedule, after_s: int, until_s: int) -> tuple[list[Annotation], bool]:
+def _exclusion_annotations(
+    schedule: CronSchedule, after_s: int, until_s: int, max_ticks: int
+) -> tuple[list[Annotation], bool]:
     """Returns the annotations of calendars and exclusions, and whether the list is complete.
 
     The list also covers ticks from before the range that a calendar moves into it.
@@ -166,12 +173,23 @@ def _exclusion_annotations(schedule: CronSchedule, after_s: int, until_s: int) -
         return (kind, cause, target_s) if (target_s or tick_s) > after_s else None
 
     from_s = search.look_back_s(after_s) if any(use.moves for use in schedule.calendars) else after_s
-    bare = TickSearch(replace(schedule, calendars=(), exclude=()), from_s)
-    ticks_s = list(islice(takewhile(lambda tick_s: tick_s <= until_s, bare), MAX_EXAMINED_TICKS))
+    bare = _ticks_to_examine(replace(schedule, calendars=(), exclude=()), from_s, coverage)
+    ticks_s = list(islice(takewhile(lambda tick_s: tick_s <= until_s, bare), max_ticks))
     annotations = (
         _exclusion_annotation(schedule, list(group), *found) for found, group in groupby(ticks_s, classify) if found
     )
-    return list(islice(annotations, MAX_ANNOTATIONS + 1)), len(ticks_s) < MAX_EXAMINED_TICKS
+    return list(islice(annotations, MAX_ANNOTATIONS + 1)), len(ticks_s) < max_ticks
+
+
+def _ticks_to_examine(bare: CronSchedule, after_s: int, coverage: "_Coverage") -> Iterator[int]:
+    """Yields the ticks, but only the first of each run that no calendar or exclusion can cover."""
+    search = iter(TickSearch(bare, after_s))
+    while (tick_s := next(search, None)) is not None:
+        yield tick_s
+        if (covered_s := coverage.earliest_s(tick_s)) is None:
+            return
+        if covered_s > tick_s:
+            search = iter(TickSearch(bare, covered_s - 1))
 
 
 def _wanted_s(schedule: CronSchedule, wall_s: int) -> int:
@@ -205,6 +223,24 @@ class _Coverage:
     def __init__(self, schedule: CronSchedule) -> None:
         self._exclusions = {text: Exclusion(text) for text in schedule.exclude}
         self._uses = sorted(schedule.calendars, key=lambda use: use.moves)
+        self._zone = zone(schedule.time_zone)
+
+    @cached_property
+    def _days(self) -> list[int]:
+        return sorted({day for use in self._uses for day in use.calendar.days})
+
+    def earliest_s(self, from_s: int) -> int | None:
+        """Returns a time before which nothing from `from_s` on is covered, or None if nothing is any more."""
+        if self._exclusions:
+            return from_s
+        windows = (use.calendar.windows_in(from_s * 1000, TICKS_END_MS) for use in self._uses)
+        starts_s = [ahead[0][0] // 1000 for ahead in windows if ahead]
+        today = (datetime.fromtimestamp(from_s, self._zone).date() - _EPOCH.date()).days
+        if (at := bisect_left(self._days, today)) < len(self._days):
+            midnight = _EPOCH.replace(tzinfo=self._zone) + timedelta(days=self._days[at])
+            # A clock change may skip or repeat midnight.
+            starts_s += [int(midnight.replace(fold=fold).timestamp()) for fold in (0, 1)]
+        return min(starts_s, default=None)
 
     def of(self, instant_s: int, wall_s: int) -> tuple[AnnotationKind, str] | None:
         for text, exclusion in self._exclusions.items():

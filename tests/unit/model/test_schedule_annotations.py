@@ -46,6 +46,18 @@ def test_calendar_annotations_account_for_the_ticks(moves: bool) -> None:
     assert {mark.cause for mark in marks} == {"closed", "* * * 9 *"}
 
 
+@pytest.mark.parametrize("zone", ["Europe/Berlin", "America/Havana", "Pacific/Kiritimati"])
+def test_a_search_skips_the_ticks_between_holidays(zone: str) -> None:
+    # In Havana, the clocks change at midnight on the first and the last of these days.
+    days = ["2021-03-14", "2021-05-06", "2021-05-07", "2021-11-07"]
+    calendar = calendar_of(days, [(START_MS + 200 * DAY_MS + 1, START_MS + 201 * DAY_MS)])
+    bare = CronSchedule(("*/30 * * * *",), zone)
+    schedule = replace(bare, calendars=(CalendarUse(calendar, name="closed"),))
+    marks, is_complete = annotations_between(schedule, START_MS, END_MS, max_ticks=300)
+    counts = [mark.count for mark in marks if mark.cause]
+    assert (len(counts), sum(counts), is_complete) == (4, len(ticks(bare) - ticks(schedule)), True)
+
+
 def test_a_search_through_very_many_ticks_says_that_it_stopped() -> None:
     marks, is_complete = annotations_between(
         CronSchedule(("* * * * * *",), exclude=("* * * 1-11 *",)), START_MS, END_MS

@@ -30,7 +30,7 @@ from raftsched.api.jobs.names import checked_name, id_of, resolve_job
 from raftsched.api.jobs.send_batches import Send
 from raftsched.api.jobs.shielded_tasks import DROP_TIMEOUT_S, ShieldedTasks
 from raftsched.api.named_schedules.service import NamedSchedules
-from raftsched.api.schedules.preview import DEFAULT_TICKS, MAX_TICKS, preview_new
+from raftsched.api.schedules.preview import DEFAULT_TICKS, MAX_MARK_DAYS, MAX_TICKS, preview_new
 from raftsched.api.schedules.recurrence import calendars_for, uses_calendars
 from raftsched.inputs.job_keys import cancel_command
 from raftsched.inputs.validate import check_id, check_namespace, check_request_id, timestamp_ms
@@ -200,12 +200,15 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             raise InvalidField("A job is required.", field="job")
         if request.count > MAX_TICKS:
             raise InvalidField(f"{request.count:,} is more than {MAX_TICKS:,}", field="count", limit=str(MAX_TICKS))
+        if request.mark_days > MAX_MARK_DAYS:
+            problem = f"{request.mark_days:,} is more than {MAX_MARK_DAYS}"
+            raise InvalidField(problem, field="mark_days", limit=str(MAX_MARK_DAYS))
         after_ms = timestamp_ms(request.after, "after") if request.HasField("after") else self._wall_ms()
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=uses_calendars([request.job])), context)
 
         def read_view() -> job_pb2.PreviewScheduleResponse:
             with calendars_for([request.job], self._core.store) as find:
-                return preview_new(request.job, after_ms, request.count or DEFAULT_TICKS, find)
+                return preview_new(request.job, after_ms, request.count or DEFAULT_TICKS, find, request.mark_days)
 
         response = await asyncio.to_thread(read_view)
         response.index = self._core.machine.committed_index

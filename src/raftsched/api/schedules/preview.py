@@ -14,6 +14,7 @@ from raftsched.api.jobs.messages import optional_timestamp, timestamp
 from raftsched.inputs.weekdays import check_weekdays
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
+from raftsched.model.limits import DAY_MS
 from raftsched.model.plans import Plan
 from raftsched.model.schedule_annotations import Annotation
 from raftsched.state.queries.jobs import JobRecord
@@ -24,17 +25,22 @@ from raftsched.v1 import job_pb2
 
 MAX_TICKS = 1_000
 DEFAULT_TICKS = 10
+MAX_MARK_DAYS = 400
+# A search with `mark_days` examines at most this many ticks, at roughly 10 µs each, because open pages repeat it.
+_MARKED_TICKS = 10_000
 # A placeholder request id. The preview builds a create command to validate the job, but never submits it.
 _UNUSED_KEY = "preview"
 _NO_TICKS = "a job that depends on other jobs has no ticks to preview"
 
 
-def preview_new(job: job_pb2.Job, after_ms: int, count: int, find: FindCalendar) -> job_pb2.PreviewScheduleResponse:
+def preview_new(
+    job: job_pb2.Job, after_ms: int, count: int, find: FindCalendar, mark_days: int = 0
+) -> job_pb2.PreviewScheduleResponse:
     """Returns the first ticks that the job would have if it were created at `after_ms`.
 
     Raises the errors of a create.
     """
-    return _from_registration(_new_plan(job, after_ms, find), after_ms, min(count, job.max_runs or count))
+    return _from_registration(_new_plan(job, after_ms, find), after_ms, min(count, job.max_runs or count), mark_days)
 
 
 def preview_changed(
@@ -108,18 +114,23 @@ def _new_plan(job: job_pb2.Job, now_ms: int, find: FindCalendar, stored: command
     return plan_of(schedule, create.jobs[0].due_ms, find)
 
 
-def _from_registration(plan: Plan, now_ms: int, count: int) -> job_pb2.PreviewScheduleResponse:
+def _from_registration(plan: Plan, now_ms: int, count: int, mark_days: int = 0) -> job_pb2.PreviewScheduleResponse:
     """Previews a newly created job.
 
     Unlike a cron schedule, a one-off or interval may have a tick at `now_ms` itself.
     """
     if plan.cron is None and not plan.every_ms:
         return _response(plan, now_ms, [plan.first_ms])
-    return _response(plan, now_ms, plan.ticks(now_ms if plan.cron else plan.first_ms - 1, count))
+    return _response(plan, now_ms, plan.ticks(now_ms if plan.cron else plan.first_ms - 1, count), mark_days)
 
 
-def _response(plan: Plan, after_ms: int, ticks_ms: Sequence[int]) -> job_pb2.PreviewScheduleResponse:
-    marks, is_complete = plan.marks(after_ms, max(ticks_ms, default=after_ms))
+def _response(
+    plan: Plan, after_ms: int, ticks_ms: Sequence[int], mark_days: int = 0
+) -> job_pb2.PreviewScheduleResponse:
+    if mark_days:
+        marks, is_complete = plan.marks(after_ms, after_ms + mark_days * DAY_MS, _MARKED_TICKS)
+    else:
+        marks, is_complete = plan.marks(after_ms, max(ticks_ms, default=after_ms))
     return job_pb2.PreviewScheduleResponse(
         ticks=map(timestamp, ticks_ms),
         description=plan.words,
