@@ -1,6 +1,7 @@
 """Represents the set of handlers that a worker can run, and explains why no worker can run an execution."""
 
 import hashlib
+import shlex
 from collections.abc import Collection, Iterable
 from enum import Enum, auto
 
@@ -98,6 +99,14 @@ def unserved_reason(
         is_elsewhere = any(handler in group for group in worker_groups)
         return UnservedReason.NAMESPACE_OF_HANDLER if is_elsewhere else UnservedReason.HANDLER
     return UnservedReason.LARGE_PAYLOAD if is_large and not any(group.takes_large for group in able) else None
+
+
+def worker_options(queue: str, namespaces: Collection[str]) -> str:
+    """Returns the options of `raftsched worker` for a worker that takes these namespaces' jobs from the queue."""
+    options = ["--queue", queue]
+    if set(namespaces) - {"default"}:
+        options += ["--namespace", "*" if len(namespaces) > 1 else min(namespaces)]
+    return shlex.join(options)
 
 
 def namespace_remedy(namespace: str) -> str:

@@ -50,6 +50,7 @@ from raftsched.state.commands.rewind.slices import begin_rewind
 from raftsched.state.commands.table import APPLY, COMPLETION_LISTENERS, FIRST_LEVELS, TIMESTAMPED
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.access import AccessState
+from raftsched.state.memory.catalog import read_namespace
 from raftsched.state.memory.feed import Change
 from raftsched.state.memory.job_metrics import JobMetrics
 from raftsched.state.memory.refusals import is_refusal
@@ -430,6 +431,11 @@ class Machine:
     def ready_by_namespace(self, queue: str) -> Mapping[tuple[str, int], int]:
         """Counts a queue's ready executions by their handler and the id of their namespace. Thread-safe."""
         return self._context.ready.by_namespace(queue)
+
+    def ready_namespaces(self, view: View, queue: str) -> list[str]:
+        """Returns the sorted namespaces of a queue's ready executions. Thread-safe."""
+        numbers = {number for (_, number), count in self.ready_by_namespace(queue).items() if count}
+        return sorted(filter(None, (read_namespace(view, (keys.NAMESPACE, number)) for number in numbers)))
 
     def ready_large(self, queue: str) -> list[tuple[str, str, int]]:
         """Returns (handler, namespace, count) for the large payloads that a worker could not accept. Thread-safe."""

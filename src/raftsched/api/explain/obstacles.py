@@ -15,7 +15,13 @@ from typing import Any
 from raftsched.api.explain.circuits import explain_circuit, strictest_circuit
 from raftsched.api.explain.context import MAX_BLOCKING, ExplainContext, command_with_name, make_explanation, pause_words
 from raftsched.model import suspicion
-from raftsched.model.handler_sets import UnservedReason, describe_unserved, namespace_remedy, unserved_reason
+from raftsched.model.handler_sets import (
+    UnservedReason,
+    describe_unserved,
+    namespace_remedy,
+    unserved_reason,
+    worker_options,
+)
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.phrases import counted
 from raftsched.model.transitions import ExecutionState
@@ -32,7 +38,7 @@ _MAX_LANES = 200
 _MAX_BLOCKS = 10_000
 # The reasons that are not listed concern the namespace.
 _REMEDIES = {
-    UnservedReason.WORKER: ("NO_WORKER", "start a worker for this queue, or correct the job's queue"),
+    UnservedReason.WORKER: ("NO_WORKER", "start a worker with `{}`, or correct the job's queue"),
     UnservedReason.HANDLER: ("NO_HANDLER", "start a worker with this handler, or correct the job's handler"),
     UnservedReason.LARGE_PAYLOAD: ("NO_WORKER", "start a worker with this handler that accepts large payloads"),
 }
@@ -108,6 +114,9 @@ def lasting_obstacles(
     if lack := unserved_reason(ctx.machine.worker_groups_of(queue), handler, namespace, is_large=is_large):
         summary = f"{because} {describe_unserved(lack, queue, handler, namespace)}"
         reason, remedy = _REMEDIES.get(lack) or ("NO_WORKER", namespace_remedy(namespace))
+        if lack is UnservedReason.WORKER:
+            options = worker_options(queue, [namespace] if namespace else ctx.machine.ready_namespaces(ctx.view, queue))
+            remedy = remedy.format(options)
         yield make_explanation(reason, summary, remedy, "queue list" if lack is UnservedReason.WORKER else show)
     elif all(row is None or row.draining for row in map(ctx.machine.sessions.get, sessions)):
         yield make_explanation(

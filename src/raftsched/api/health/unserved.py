@@ -4,7 +4,6 @@ Either the queue has no worker at all, or none of its workers has the job's hand
 goes by handler, namespace and worker group (the workers of a queue that have the same handlers).
 """
 
-import shlex
 from collections import Counter
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
@@ -17,6 +16,7 @@ from raftsched.model.handler_sets import (
     describe_unserved,
     namespace_remedy,
     unserved_reason,
+    worker_options,
 )
 from raftsched.model.phrases import counted
 from raftsched.state.machine import Machine
@@ -93,11 +93,11 @@ def unserved_problems(
         search.check_handlers(queue, worker_groups)
 
     def no_worker(queue: str) -> HealthProblem:
-        stats = figures.stats(queue)
+        stats, options = figures.stats(queue), worker_options(queue, machine.ready_namespaces(view, queue))
         return problem(
             "NO_WORKER",
             _summary(_Missing(UnservedReason.WORKER, queue, "", ""), counted(stats.ready, "run")),
-            f"Start a worker with `--queue {shlex.quote(queue)}`, or correct the jobs' queue.",
+            f"Start a worker with `{options}`, or correct the jobs' queue.",
             since_ms=now_ms - stats.oldest_ready_age_ms,
             queue=queue,
         )

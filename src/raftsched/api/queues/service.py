@@ -35,6 +35,7 @@ from raftsched.store.queues.history_rows import BUCKET_MS, Figures
 from raftsched.v1 import job_pb2, queue_pb2, queue_pb2_grpc
 
 _MOST_HOSTS = 10_000
+_MOST_NAMESPACES = 20
 
 
 class QueueService(queue_pb2_grpc.QueueServiceServicer):
@@ -61,7 +62,7 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
                 figures = queue_figures(view, queues, now_ms, afresh=request.read.linearizable)
                 page = list_queues(view, figures, prefix=request.prefix, busy=request.busy, after=after, limit=limit)
                 return queue_pb2.ListQueuesResponse(
-                    queues=[self._message(stats, now_ms) for stats in page.items],
+                    queues=[self._message(view, stats, now_ms) for stats in page.items],
                     next_page_token=encode_text_token(Listing.QUEUES, scope, page.next) if page.next else "",
                     index=view.state().applied_index,
                 )
@@ -228,17 +229,20 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
     async def _status(self, name: str, *, afresh: bool = False) -> queue_pb2.QueueStatus:
         now_ms = self._now_ms()
 
-        def read_view() -> QueueStats:
+        def read_view() -> queue_pb2.QueueStatus:
             with self._core.store.read() as view:
-                return queue_figures(view, self._core.machine.queues, now_ms, afresh=afresh).stats(name)
+                figures = queue_figures(view, self._core.machine.queues, now_ms, afresh=afresh)
+                return self._message(view, figures.stats(name), now_ms)
 
-        return self._message(await asyncio.to_thread(read_view), now_ms)
+        return await asyncio.to_thread(read_view)
 
-    def _message(self, stats: QueueStats, now_ms: int) -> queue_pb2.QueueStatus:
+    def _message(self, view: View, stats: QueueStats, now_ms: int) -> queue_pb2.QueueStatus:
         pause = stats.pause
+        namespaces = self._core.machine.ready_namespaces(view, stats.name) if stats.ready else []
         return queue_pb2.QueueStatus(
             name=stats.name,
             ready=stats.ready,
+            waiting_namespaces=namespaces[:_MOST_NAMESPACES],
             running=stats.running,
             workers=stats.workers,
             oldest_ready_age=duration(stats.oldest_ready_age_ms) if stats.ready else None,
