@@ -34,6 +34,8 @@ _BYTES_PER_COST = 1_024
 # Pythons with different Unicode tables, and a filter must match the same items on each.
 _FOLDED = {code: chr(code).casefold() for code in (*range(0x530), *range(0x1E00, 0x1F00))}
 _STATES = tuple(map(int, ExecutionState))
+# The states of a flow in a wait. It is FAILED in the pause before a step's next try.
+_SUSPENDED = (int(ExecutionState.SNOOZED), int(ExecutionState.FAILED))
 
 
 class _Matcher:
@@ -169,7 +171,7 @@ class ExecutionMatcher(_Matcher):
         super().__init__(view, wanted)
         self._wanted, self._only_unresolved = wanted, wanted.unresolved
         self._only_waiting = only_waiting
-        self._states = frozenset(wanted.states[:] or ((int(ExecutionState.SNOOZED),) if only_waiting else _STATES))
+        self._states = frozenset(wanted.states[:] or (_SUSPENDED if only_waiting else _STATES))
         self._has_state = np.array([status in self._states for status in range(max(_STATES) + 1)])
         self.jobs = {wanted.job_id} if wanted.job_id else None
         if wanted.job_name:
