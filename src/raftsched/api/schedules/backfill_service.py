@@ -185,6 +185,11 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
             except InvalidField as error:
                 error.field = f"backfill.{error.field}"
                 raise
+        if not ticks_ms and job.row.state == rows.JOB_PAUSED and job.row.scheduled_for_ms < command.end_ms:
+            raise InvalidField(
+                "the job is paused, and a backfill leaves out the ticks since its pause; resume the job first",
+                field="backfill.start",
+            )
         if not ticks_ms:
             raise InvalidField(
                 "the job has no scheduled time in this range that its schedule has already passed",

@@ -55,7 +55,10 @@ def preview(
     """
     first, last = _range(start, end, tz)
     with connection.client(namespace) as client:
-        found = client.preview_backfill(chosen_job(job_id, name), first, last, linearizable=True)
+        found = client.preview_backfill(chosen := chosen_job(job_id, name), first, last, linearizable=True)
+        paused = client.get(chosen).pause_time
+    if paused and paused < last:
+        click.echo("The job is paused. To backfill the times since its pause, resume it first.", err=True)
     if connection.as_json:
         print_json(found)
         return

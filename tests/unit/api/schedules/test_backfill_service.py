@@ -111,6 +111,9 @@ async def test_ticks_that_the_schedule_has_yet_to_fire_are_excluded(api: Api) ->
     await api.jobs.PauseJob(job_pb2.PauseJobRequest(id=job))
     api.core.now_ms += DAY_MS
     assert await preview(api, job, START_MS - DAY_MS, START_MS + DAY_MS) == (25, 0)
+    async with refused() as error:
+        await create(api, asked(job, START_MS + HOUR_MS, START_MS + DAY_MS))
+    assert "resume the job first" in error.message
 
 
 async def test_ticks_in_the_overlap_queue_are_not_counted_as_to_be_run(api: Api) -> None:
