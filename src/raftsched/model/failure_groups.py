@@ -68,6 +68,11 @@ def main_line(error: str) -> str:
     return first + " " + rest.rpartition("\n")[2].lstrip(_BLANKS) if rest and first.endswith(":") else first
 
 
+def error_line(error: str) -> str:
+    """Returns the line that stands for an error in lists. Unlike `main_line`, it skips output after the cause."""
+    return error and cause_line(error)[:LINE_MAX_LENGTH]
+
+
 def group_of(task: Task, error_class: str, error: str) -> FailureGroup:
     pattern = without_values(cause_line(error).removeprefix(f"{error_class}: "))[:LINE_MAX_LENGTH]
     # An exit status alone says too little to join commands that share only their program.

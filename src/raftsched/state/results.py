@@ -179,6 +179,8 @@ class Replayed:
     """The id of the new execution for each replayed dead letter, in request order."""
 
     executions: Sequence[int]
+    # The dead letters that had been replayed before the command.
+    already_replayed: Sequence[int] = field(default=(), compare=False)
 
 
 @dataclass(frozen=True, slots=True)

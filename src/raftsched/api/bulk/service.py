@@ -71,8 +71,11 @@ _REFUSED_BECAUSE = {
     ),
     bulk_pb2.BULK_KIND_PAUSE_JOBS: "no run of the job was left to pause",
     bulk_pb2.BULK_KIND_RESUME_JOBS: "the job had ended meanwhile",
-    bulk_pb2.BULK_KIND_CANCEL_JOBS: _LEASED,
-    bulk_pb2.BULK_KIND_DELETE_JOBS: f"{_LEASED}, its parent still needed it, or it had unfinished children",
+    bulk_pb2.BULK_KIND_CANCEL_JOBS: f"{_LEASED}; cancel that execution or wait for its end, and then try again",
+    bulk_pb2.BULK_KIND_DELETE_JOBS: (
+        f"{_LEASED}, its parent still needed it, or it had unfinished children; "
+        "cancel that work or wait for its end, and then try again"
+    ),
 }
 
 

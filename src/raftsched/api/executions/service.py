@@ -275,7 +275,9 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         replayed = await self._gate.submit(command, context, ops=len(ids))
         assert isinstance(replayed, Replayed)
         return execution_pb2.ReplayDeadLettersResponse(
-            new_execution_ids=replayed.executions, index=self._gate.response_index
+            new_execution_ids=replayed.executions,
+            already_replayed=replayed.already_replayed,
+            index=self._gate.response_index,
         )
 
     async def DiscardDeadLetters(

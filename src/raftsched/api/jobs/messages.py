@@ -12,7 +12,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.inputs.setting_table import read_from_table
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.failure_groups import LINE_MAX_LENGTH, main_line
+from raftsched.model.failure_groups import error_line
 from raftsched.model.limits import SMALL_PAYLOAD_MAX_BYTES
 from raftsched.model.recurrence import start_of
 from raftsched.model.schedule_words import expression_words
@@ -221,7 +221,8 @@ def run_message(run: Found | rows.SkippedRow, waiting: families.Wait | None) -> 
         attempt=row.attempt,
         start_time=_optional_time_field(row.started_ms),
         end_time=_optional_time_field(row.ended_ms),
-        error=main_line(row.error)[:LINE_MAX_LENGTH],
+        error=error_line(row.error),
+        wake_time=_time_field(row.changed_ms) if waiting and row.changed_ms != families.NEVER_MS else None,
         waits_for=waiting and ("sleep" if is_sleep(waiting.signals) else "signal" if waiting.signal else "children"),
     )
 
@@ -247,10 +248,11 @@ def execution_message(record: ExecutionRecord) -> execution_pb2.Execution:
         fire_time=_time_field(row.fired_ms),
         lease_time=_optional_time_field(row.leased_ms),
         start_time=_optional_time_field(row.started_ms),
-        end_time=_optional_time_field(row.ended_ms),
+        end_time=_optional_time_field(record.end_ms),
         token=row.token,
         worker=record.worker,
         error=row.error,
+        error_line=error_line(row.error),
         retry_time=_optional_time_field(row.changed_ms) if has_retry_time else None,
         replayed_as=0 if row.replayed_as == rows.DISCARDED else row.replayed_as,
         discarded=row.replayed_as == rows.DISCARDED,
@@ -291,6 +293,7 @@ def attempt_message(row: attempt_rows.AttemptRow, output: str) -> execution_pb2.
         end_time=_optional_time_field(row.ended_ms),
         outcome=cast("execution_pb2.AttemptOutcome", row.outcome),
         error=row.error,
+        error_line=error_line(row.error),
         error_class=row.error_class,
         token=row.token,
         output=output,

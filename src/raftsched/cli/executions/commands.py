@@ -32,7 +32,7 @@ from raftsched.client import (
 )
 from raftsched.client.messages.trailers import without_trailer
 from raftsched.common.escapes import escape_controls
-from raftsched.model.failure_groups import main_line
+from raftsched.model.error_patterns import cause_line
 from raftsched.model.sleeps import is_reserved
 
 # `newest_skipped` scans at most this many of a job's occurrences, and misses any older skips.
@@ -257,7 +257,7 @@ def print_executions(executions: list[Execution], *, has_run: bool) -> None:
                 one.end_time - one.start_time if one.start_time and one.end_time else None,
                 one.worker,
                 # For a successful execution, the error of an earlier attempt is not shown.
-                None if one.state == ExecutionState.SUCCEEDED else shortened(one.wait_reason or main_line(one.error)),
+                None if one.state == ExecutionState.SUCCEEDED else shortened(one.wait_reason or cause_line(one.error)),
             )
             for one in executions
         ),

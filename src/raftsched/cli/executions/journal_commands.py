@@ -39,7 +39,7 @@ from raftsched.client import (
 )
 from raftsched.common.escapes import escape_controls
 from raftsched.model import sleeps
-from raftsched.model.failure_groups import main_line
+from raftsched.model.error_patterns import cause_line
 from raftsched.model.phrases import listed, rough_duration
 
 _COLUMNS = ("entry", "outcome", "timeline", "took")
@@ -152,7 +152,10 @@ def _facts(found: Execution) -> list[tuple[str, Any]]:
         ("state", found.state),
         ("waits", found.wait_reason.removeprefix("waits ")),
         *family_facts(found),
-        ("error", main_line(found.error) if found.state in (ExecutionState.FAILED, ExecutionState.DEAD_LETTER) else ""),
+        (
+            "error",
+            cause_line(found.error) if found.state in (ExecutionState.FAILED, ExecutionState.DEAD_LETTER) else "",
+        ),
         ("replayed as", found.replayed_as),
         ("earlier rounds", (found.journal and found.journal.round) or None),
         ("warning", found.journal and found.journal.warning),
@@ -206,7 +209,7 @@ def _details(entry: JournalEntry, *, is_live: bool) -> Iterator[str]:
     if entry.value is not None:
         yield _json(entry.value)
     if entry.error or entry.error_class:
-        line = main_line(entry.error)
+        line = cause_line(entry.error)
         yield line if entry.error_class.rpartition(".")[2] in line else f"{entry.error_class}: {line}"
 
 
@@ -215,7 +218,7 @@ def _child_rows(node: ChildNode, depth: int) -> Iterator[_Row]:
     now = datetime.now(UTC) if child.state is JobState.ACTIVE else None
     details = (
         f"children: {counts_text(child.children)}" if child.children and not node.entries else "",
-        main_line(child.error) if child.value is None else _json(child.value),
+        cause_line(child.error) if child.value is None else _json(child.value),
         f"warning: {child.journal.warning}" if child.journal and child.journal.warning else "",
     )
     yield _Row(

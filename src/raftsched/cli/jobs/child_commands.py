@@ -18,7 +18,7 @@ from raftsched.cli.printing.output import print_facts, print_json, print_table, 
 from raftsched.cli.printing.responses import print_response
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.client import Child, SyncClient
-from raftsched.model.failure_groups import main_line
+from raftsched.model.error_patterns import cause_line
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +105,7 @@ def _row(descendant: _Descendant) -> tuple[Any, ...]:
         child.state,
         child.key or None,
         child.children and counts_text(child.children),
-        shortened("handled: " * child.handled + main_line(child.error)) or None,
+        shortened("handled: " * child.handled + cause_line(child.error)) or None,
     )
 
 

@@ -32,7 +32,7 @@ from raftsched.client.calls.waiting import never_runs, pause_after_s
 from raftsched.client.messages import removed
 from raftsched.client.messages.convert import execution_value
 from raftsched.common.escapes import escape_controls
-from raftsched.model.failure_groups import main_line
+from raftsched.model.error_patterns import cause_line
 from raftsched.v1 import execution_pb2
 
 _ENDS = (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
@@ -206,7 +206,7 @@ def _belongs_to(run: Execution, backfill: Backfill) -> bool:
 
 
 def _describe_state(run: Execution) -> str:
-    detail = "" if run.state is ExecutionState.SUCCEEDED else run.wait_reason or main_line(run.error)
+    detail = "" if run.state is ExecutionState.SUCCEEDED else run.wait_reason or cause_line(run.error)
     return f"execution {run.id} is {run.state}" + (f": {detail}" if detail else "")
 
 

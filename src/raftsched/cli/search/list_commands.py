@@ -23,7 +23,7 @@ from raftsched.cli.search.filter_options import (
 from raftsched.cli.search.searching import print_matches
 from raftsched.client import DeadLetter, Execution, ExecutionState, Job, JobOrder, RunOutcome
 from raftsched.client.messages.filters import ALL_NAMESPACES, DeadLetterFilter, ExecutionFilter, JobFilter
-from raftsched.model.failure_groups import main_line
+from raftsched.model.error_patterns import cause_line
 
 _HISTORY_LENGTH = 7
 _SYMBOLS = {
@@ -173,7 +173,7 @@ def _note(one: Execution) -> str:
     if one.state is ExecutionState.SUCCEEDED:
         return ""
     disposition = f"(replayed as {one.replayed_as}) " if one.replayed_as else "(discarded) " if one.discarded else ""
-    return shortened(one.wait_reason or disposition + main_line(one.error))
+    return shortened(one.wait_reason or disposition + cause_line(one.error))
 
 
 def _dead_letter_row(one: DeadLetter) -> dict[str, Any]:
@@ -184,6 +184,6 @@ def _dead_letter_row(one: DeadLetter) -> dict[str, Any]:
         "handler": one.handler,
         "attempts": one.execution.attempt,
         "dead since": one.dead_time,
-        "error": shortened(main_line(one.execution.error)),
+        "error": shortened(cause_line(one.execution.error)),
         "payload": shortened(one.execution.payload_preview, _PAYLOAD_LENGTH),
     }

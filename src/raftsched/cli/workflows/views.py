@@ -18,7 +18,7 @@ from raftsched.cli.printing.responses import print_list, table
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.schedules.options import time_or_delay
 from raftsched.client import NodeRun, RunState, WorkflowInfo, WorkflowRun, WorkflowState
-from raftsched.model.failure_groups import main_line
+from raftsched.model.error_patterns import cause_line
 
 
 @click.command("list", epilog=EXIT_CODES_HELP)
@@ -153,7 +153,7 @@ def _node_row(node: NodeRun) -> tuple[object, ...]:
         took,
         node.depends_on,
         node.rule if node.depends_on else "",
-        shortened(main_line(error)),
+        shortened(cause_line(error)),
     )
 
 

@@ -57,10 +57,12 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
     if command.from_entry and not any(found[asked[0]][rows.EXECUTION_REPLAYED_AS]):
         replaying.forget_from(context, keys.unpack_id(asked[0]), found[asked[0]], command.from_entry)
     replays: dict[bytes, int] = {}
+    already_replayed = []
     for execution_key in _in_running_order(context, asked, found, job_rows):
         old = rows.ExecutionRow.unpack(found[execution_key])
         if old.replayed_as:
             replays[execution_key] = old.replayed_as
+            already_replayed.append(keys.unpack_id(execution_key))
             continue
         replays[execution_key] = _start_replay(context, execution_key, found[execution_key], old, job_rows)
         replaying.on_replayed(
@@ -74,7 +76,7 @@ def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.Replay
             notes.copy_progress(context, execution_key, keys.pack_id(replays[execution_key]))
     for packed_job in outdated:
         cancel_now(context, [packed_job], worker_pb2.CANCEL_REASON_REPLACED)
-    return Replayed([replays[execution_key] for execution_key in asked])
+    return Replayed([replays[execution_key] for execution_key in asked], already_replayed)
 
 
 def apply_discard_dead_letters(context: ApplyContext, command: command_pb2.DiscardDeadLetters) -> Done:

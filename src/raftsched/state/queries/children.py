@@ -9,7 +9,9 @@ from itertools import chain, islice, zip_longest
 from typing import NamedTuple
 
 from raftsched.model.errors import ExecutionNotFound, InvalidField
+from raftsched.model.failure_groups import error_line
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.queries.end_times import end_ms_of
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.journal import summary_of
 from raftsched.state.queries.search.executions import dead_letters_by_job
@@ -224,8 +226,8 @@ def _state_of(job_row: bytes, execution_row: bytes | None) -> job_pb2.JobState:
 
 def _add_timeline(view: View, child: child_pb2.Child, row: rows.ExecutionRow) -> None:
     child.fire_time.FromMilliseconds(row.fired_ms)
-    if row.status in _STATE_OF_ENDED and row.ended_ms:
-        child.end_time.FromMilliseconds(row.ended_ms)
+    if row.status in _STATE_OF_ENDED and (end_ms := end_ms_of(view, child.execution_id, row)):
+        child.end_time.FromMilliseconds(end_ms)
     if journal := summary_of(view, child.execution_id):
         child.journal.CopyFrom(journal)
 
@@ -245,3 +247,5 @@ def _describe(view: View, child: child_pb2.Child, job_row: bytes, execution_row:
         child.error_class = next(
             (one.error_class for one in shared_attempts.newest_first(view, child.execution_id)), ""
         )
+    if child.error:
+        child.error_line = error_line(child.error)

@@ -8,6 +8,7 @@ from raftsched.model.errors import NoResult, ResultRemoved
 from raftsched.model.failure_groups import FailureGroup
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.children import counts_of
+from raftsched.state.queries.end_times import end_ms_of
 from raftsched.state.queries.failure_groups import failure_group_of, own_group_id
 from raftsched.state.queries.jobs import get_profile, waiting_of
 from raftsched.state.queries.journal import summary_of
@@ -52,6 +53,8 @@ class ExecutionRecord:
     job_key: str = ""
     # Differs from `failure.id` for an execution that an earlier release has grouped; see `own_group_id`.
     failure_group_id: str = ""
+    # Unlike `row.ended_ms`, this is 0 after a cancel during a wait.
+    end_ms: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,6 +177,7 @@ def execution_record(view: View, execution: int, execution_row: bytes, workers: 
         failure=failure,
         failure_group_id=own_group_id(view, execution, execution_row, failure) if failure else "",
         change_ms=change_ms(execution_row),
+        end_ms=end_ms_of(view, execution, row),
         step=step_name(view, row.job),
         parent=families.parent_of(view, row.job),
         children=counts_of(view, execution),

@@ -11,7 +11,7 @@ from raftsched.model.failure_groups import main_line
 from raftsched.model.retry import CHILD_FAILED_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, attempts_of, get_execution
-from raftsched.store import keys
+from raftsched.store import keys, rows
 from raftsched.store.environment import View, level_of
 from raftsched.store.executions import journal_cuts, journals, replay_choices
 from raftsched.store.executions.families import hashed
@@ -41,8 +41,9 @@ def preview_replay(view: View, execution: int, from_entry: str, *, afresh: bool 
         raise ExecutionNotFound(field="execution_id", execution_id=str(execution))
     if record.row.status != ExecutionState.DEAD_LETTER:
         raise NotDeadLetter(field="execution_id", execution=str(execution))
-    if record.row.replayed_as:
-        raise NotDeadLetter("was replayed or discarded already", field="execution_id", execution=str(execution))
+    if replay := record.row.replayed_as:
+        fate = "discarded" if replay == rows.DISCARDED else f"replayed as execution {replay}"
+        raise NotDeadLetter(f"was already {fate}", field="execution_id", execution=str(execution))
     journal = journals.of_execution(view, execution)
     if from_entry:
         cut = journal_cuts.find(view, level_of(view), journal, _row_of(view, execution), from_entry)

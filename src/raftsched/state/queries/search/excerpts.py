@@ -1,5 +1,10 @@
-"""Says what a filter's substrings have matched in a job or an execution, for the confirmation of a bulk action."""
+"""Says what a filter's substrings have matched in a job or an execution, for the confirmation of a bulk action.
 
+A failure group matches errors whose values differ, such as KeyError('email') and KeyError('vat_id'). So with a group,
+the excerpt also has the error.
+"""
+
+from raftsched.model.failure_groups import error_line
 from raftsched.model.payload_text import Phrase, phrase_of
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.search.contents import Filter, parts_of, place_of_payload
@@ -15,22 +20,23 @@ _COST = 20
 
 
 class Excerpts:
-    """Finds the excerpts of items that match the filter. An excerpt is empty if the filter has no substring."""
+    """Finds the excerpts of items that match the filter. An excerpt is empty without a substring or a group."""
 
     def __init__(self, view: View, wanted: Filter) -> None:
         self._view = view
         self._phrases = {field: phrase_of(text) for field in _FIELDS if (text := getattr(wanted, field, ""))}
+        self._has_group = bool(getattr(wanted, "failure_group", ""))
         # By phrase, table and key. The executions of a job usually share its payload.
         self._in_payload: dict[tuple[Phrase, Table, bytes], str] = {}
         # The cost of each item.
-        self.cost = _COST * len(self._phrases)
+        self.cost = _COST * (len(self._phrases) + self._has_group)
 
     def of_job(self, job: int, job_row: bytes) -> str:
         packed_job = keys.pack_id(job)
         return self._joined(packed_job, job_row[rows.JOB_PROFILE], (self._view.tables.payloads, packed_job), "")
 
     def of_execution(self, execution: int, execution_row: bytes) -> str:
-        if not self._phrases:
+        if not self.cost:
             return ""
         payload, error = place_of_payload(self._view, execution, execution_row), error_of(execution_row)
         return self._joined(execution_row[rows.EXECUTION_JOB], execution_row[rows.EXECUTION_PROFILE], payload, error)
@@ -51,6 +57,8 @@ class Excerpts:
                     or phrase.excerpt(key_rows.of_job(self._view, packed_job).text)
                     or self._of_name(phrase, packed_job)
                 )
+        if self._has_group:
+            found.append(error_line(error))
         return "; ".join(filter(None, found))
 
     def _of_name(self, phrase: Phrase, packed_job: bytes) -> str:
