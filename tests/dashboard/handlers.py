@@ -95,6 +95,23 @@ def ship(context: Context) -> None:
     context.step("label", Path(context.json()["label"]).read_text)
 
 
+@app.handler("orders.purchase")
+def purchase(context: Context) -> None:
+    context.on_cancel("repay", JobSpec("orders.repay", payload=context.payload))
+    context.step("charge", str)
+    context.wait(signal="shipped")
+
+
+@app.handler("orders.repay")
+def repay(context: Context) -> None:
+    Path(context.json()).touch()
+
+
+@app.handler("orders.export")
+async def export(context: Context) -> None:
+    raise KeyError(context.json())
+
+
 @app.handler("orders.nap")
 def nap(context: Context) -> None:
     context.sleep(3600)

@@ -27,25 +27,25 @@ def test_a_waiting_one_off_job_is_described_alike_on_all_pages(visitor: Visitor,
 def test_the_overview_counts_and_lists_waiting_flows(visitor: Visitor, shop: Shop, name: str) -> None:
     shop.wait_for_highest_level()
     others = shop.get("load?linearizable=true")["waiting_flows"]
-    jobs = [shop.job(f"{name}-{action}", f"orders.{action}") for action in ("approve", "nap", "poll")]
-    for job in jobs:
-        shop.run_of(job, "SNOOZED")
+    jobs = [shop.job(f"{name}-{action}", f"orders.{action}") for action in ("approve", "nap", "remind", "poll")]
+    for job, status in zip(jobs, ("SNOOZED", "SNOOZED", "FAILED", "SNOOZED"), strict=True):
+        shop.run_of(job, status)
     visitor.open(shop.url)
     figure = visitor.main.get_by_role("link", name="Flows waiting")
-    expect(figure.locator("strong")).to_have_text(str(others + 2))
+    expect(figure.locator("strong")).to_have_text(str(others + 3))
     visitor.check_accessibility()
     figure.click()
-    visitor.sees(f"{name}-approve", "Awaits signal", f"{name}-nap", "Sleeping")
-    expect(visitor.main.locator("tbody tr")).to_have_count(others + 2)
+    visitor.sees(f"{name}-approve", "Awaits signal", f"{name}-nap", "Sleeping", f"{name}-remind", "Retrying")
+    expect(visitor.main.locator("tbody tr")).to_have_count(others + 3)
     expect(visitor.main).not_to_contain_text(re.compile(f"{name}-poll|Cancel all"))
 
     visitor.open(shop.url)
-    for job in jobs[:2]:
+    for job in jobs[:3]:
         shop.call("POST", f"jobs/{job}:delete")
     visitor.sees("Dead letters")
     expect(figure.locator("strong")).to_have_text([str(others)] if others else [])
     visitor.leave()
-    shop.call("POST", f"jobs/{jobs[2]}:delete")
+    shop.call("POST", f"jobs/{jobs[3]}:delete")
 
 
 def test_a_dead_one_off_is_replayed_from_a_wait(visitor: Visitor, shop: Shop, name: str) -> None:

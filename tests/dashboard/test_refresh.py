@@ -154,6 +154,10 @@ def test_the_notes_on_coming_ticks_follow_the_calendar(visitor: Visitor, shop: S
     visitor.open(shop.url, f"jobs/{shop.job('payday', cron=cron)}")
     card = visitor.card("Coming ticks")
     visitor.sees(from_now(days=2)[:10], "And 2 more exceptions", "Clock change", within=card)
+    last = card.get_by_text(from_now(days=14)[:10])
+    expect(last).to_be_hidden()
+    card.get_by_text("And 2 more exceptions").click()
+    expect(last).to_be_visible()
     days = [from_now(days=days)[:10] for days in range(40, 48, 2)]
     shop.call("PUT", "calendars/holidays", dates=days)
     expect(card.get_by_role("listitem").filter(has_text="Exception")).to_contain_text(days)

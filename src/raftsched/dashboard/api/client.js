@@ -3,7 +3,7 @@
 
 import { noteNodeTime } from "../lib/time.js";
 import { problemText } from "./problem-text.js";
-import { credentials, HOME, session, switchNode, useToken } from "./session.js";
+import { credentials, HOME, noteSilence, session, switchNode, useToken } from "./session.js";
 
 /** @typedef {keyof Api.Calls} Endpoint */
 /**
@@ -14,6 +14,9 @@ import { credentials, HOME, session, switchNode, useToken } from "./session.js";
 export const MAX_PAGE_SIZE = 1000;
 
 const TIMEOUT_MS = 12_000;
+// A node answers these calls at once, so it counts as silent long before their timeout.
+const CHEAP_CALLS = ["GET /api/whoami", "GET /api/status"];
+const SILENT_AFTER_MS = 3000;
 const NO_RESPONSE = 0;
 const NODE_FAILURES = [NO_RESPONSE, 502, 503, 504];
 
@@ -89,6 +92,8 @@ async function send(url, endpoint, request, { token, signal, headers, workMs = 0
   const sentMs = Date.now();
   let response;
   let text;
+  const isWatched = url === session.url && CHEAP_CALLS.includes(endpoint);
+  const timer = isWatched ? setTimeout(() => noteSilence(url), SILENT_AFTER_MS) : undefined;
   try {
     response = await fetch(url + path, {
       method,
@@ -101,7 +106,10 @@ async function send(url, endpoint, request, { token, signal, headers, workMs = 0
   } catch {
     // Browsers hide the details of a network failure from scripts.
     throw new Problem(NO_RESPONSE, "No node responds.");
+  } finally {
+    clearTimeout(timer);
   }
+  if (session.silentUrl === url) noteSilence("");
   const date = response.headers.get("Date");
   if (date) noteNodeTime(Date.parse(date), sentMs);
   if (!response.headers.get("Content-Type")?.includes("json")) {

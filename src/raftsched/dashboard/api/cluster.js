@@ -10,6 +10,9 @@ const LOOPBACK = /^(https?:\/\/)?(localhost|127\.[\d.]+|\[::1\])(:|$)/;
 
 export const status = () => read("GET /api/status", {});
 
+/** Whether the current node has stopped responding, so that its last status may no longer hold. */
+export const isOutOfContact = () => session.silentUrl === session.url || !!status().problem;
+
 export const openAlerts = () => read("GET /api/alerts", { limit: 50 }, { everyMs: 9000, pages: 1 });
 
 /**
@@ -29,7 +32,8 @@ export function members() {
     const isChosen = node.id === cluster?.node;
     // Behind a load balancer, the response may come from a different node.
     const ownStatus = response?.node === node.id ? response : isChosen ? cluster : undefined;
-    const health = isChosen ? cluster.health : node.connected ? (ownStatus?.health ?? "CONNECTED") : "UNREACHABLE";
+    const chosenHealth = isOutOfContact() ? "UNREACHABLE" : (cluster?.health ?? null);
+    const health = isChosen ? chosenHealth : node.connected ? (ownStatus?.health ?? "CONNECTED") : "UNREACHABLE";
     return { ...node, url, ownStatus, health, readMs: reading?.readMs ?? 0 };
   });
 }

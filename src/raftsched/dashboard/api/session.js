@@ -18,6 +18,8 @@ export const session = {
   url: HOME,
   /** @type {string[]} the nodes to try if that node fails */
   memberUrls: [],
+  /** A node that has left a cheap request unanswered for some seconds, until it responds again. */
+  silentUrl: "",
   /** The node that the latest failover switched away from, until the user dismisses the notice. */
   previousUrl: "",
 };
@@ -36,6 +38,12 @@ export function switchNode(url) {
   if (url === session.url) return;
   session.previousUrl = session.url;
   session.url = url;
+  redraw();
+}
+
+/** @param {string} url the empty string if the silent node has responded */
+export function noteSilence(url) {
+  session.silentUrl = url;
   redraw();
 }
 

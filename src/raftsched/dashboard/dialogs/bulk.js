@@ -15,13 +15,14 @@ import { openDialog } from "../ui/dialog.js";
 import { field } from "../ui/fields.js";
 import { code, facts, notice } from "../ui/layout.js";
 import { conditions } from "../ui/selection.js";
-import { WITHOUT_A_STEP } from "./end-job.js";
+import { furtherEffects } from "./bulk-effects.js";
 import { noteField } from "./pause.js";
 
 /** @typedef {Pick<Api.Calls["POST /api/bulk-actions"]["request"], "jobs" | "executions">} Selection */
 /**
- * What a button acts on: a filter, and a function that reads the list which shows the filter's matches.
- * @typedef {Selection & {list: () => import("../api/readings.js").Reading<{items: object[], next_cursor: string | null}>}} Listed
+ * What a button acts on: a filter, and a function that reads the list which shows the filter's matches. `task` names
+ * the task of the filter's failure group.
+ * @typedef {Selection & {list: () => import("./bulk-effects.js").List, task?: string}} Listed
  */
 /** @typedef {{expected: number} & Pick<Api.Calls["POST /api/bulk-actions"]["request"], "newest_id" | "due_jobs">} Counted */
 /**
@@ -36,6 +37,8 @@ export const STARTS_OVER =
 // Before a replay or a resume starts, the node searches for all its items if the user may use only some queues.
 const PAYLOAD_SEARCH_MS = 600_000;
 const SHOWN_MATCHES = 10;
+const DIFFERENT_ERRORS =
+  "This takes them all. To take only one error, enter it in “Error contains” on the page Failures.";
 const STARTS = {
   "": "Continue: skip finished steps",
   progress: "Continue from the last progress",
@@ -52,16 +55,31 @@ const STARTS_HINTS = {
 
 const KINDS = {
   REPLAY_DEAD_LETTERS: { verb: "Replay", noun: "dead letter", effect: "Each starts a new execution.", final: false },
-  DISCARD_DEAD_LETTERS: { verb: "Discard", noun: "dead letter", effect: "They can never be replayed.", final: true },
+  DISCARD_DEAD_LETTERS: {
+    verb: "Discard",
+    noun: "dead letter",
+    effect: "They can never be replayed, and their unfinished children are cancelled.",
+    final: true,
+  },
   CANCEL_EXECUTIONS: {
     verb: "Cancel",
     noun: "unfinished execution",
-    effect: "Handlers are asked to stop.",
+    effect: "They get no further attempt, and running handlers are asked to stop.",
     final: true,
   },
   PAUSE_JOBS: { verb: "Pause", noun: "job", effect: "They do not fire until they are resumed.", final: false },
-  RESUME_JOBS: { verb: "Resume", noun: "paused job", effect: "Each job applies its catch-up policy.", final: false },
-  CANCEL_JOBS: { verb: "Cancel", noun: "job", effect: "They never run again.", final: true },
+  RESUME_JOBS: {
+    verb: "Resume",
+    noun: "paused job",
+    effect: "Missed ticks run at once, as far as each job's catch-up policy allows.",
+    final: false,
+  },
+  CANCEL_JOBS: {
+    verb: "Cancel",
+    noun: "job",
+    effect: "They never run again, and their unfinished executions are cancelled.",
+    final: true,
+  },
   DELETE_JOBS: {
     verb: "Delete",
     noun: "job",
@@ -87,17 +105,17 @@ const SINGLE_CALLS = {
 /**
  * Returns the button that opens the dialog.
  * @param {string} label @param {keyof typeof KINDS} kind @param {Listed} listed
- * @param {string} [about] a description of the selection, for a filter that is not readable by itself
+ * @param {string} [about] a description of the selection, for screen readers
  */
 export function bulkAction(label, kind, listed, about) {
-  return action(label, SINGLE_CALLS[kind], () => openBulkDialog(kind, listed, about), {
+  return action(label, SINGLE_CALLS[kind], () => openBulkDialog(kind, listed), {
     variant: KINDS[kind].final ? "bad" : undefined,
     about,
   });
 }
 
-/** @param {keyof typeof KINDS} kind @param {Listed} listed @param {string} [about] */
-async function openBulkDialog(kind, { list, ...selection }, about) {
+/** @param {keyof typeof KINDS} kind @param {Listed} listed */
+async function openBulkDialog(kind, { list, task, ...selection }) {
   const { verb, noun, effect, final } = KINDS[kind];
   const wanted = selection.jobs ?? selection.executions;
   const namespace = wanted?.namespace || ownNamespace() || "*";
@@ -116,16 +134,12 @@ async function openBulkDialog(kind, { list, ...selection }, about) {
   const total = () => counted.data.expected;
   const isCounting = () => counted.pending || !list().pages;
   const problem = () => counted.problem ?? (list().pages ? undefined : list().problem);
-  function mayEndSteps() {
-    const { data } = list();
-    const ends = kind === "CANCEL_JOBS" || kind === "DELETE_JOBS";
-    return ends && !isCounting() && !!(data?.next_cursor || data?.items.some((job) => Reflect.get(job, "step")));
-  }
+  const effects = () => (isCounting() ? undefined : furtherEffects(kind, list()));
   // The user may have meant only one of the values, as with order_id=4711, which also matches 47110.
   const needsCount = () =>
     !!wanted?.text && counted.matches.size > 1 && kind !== "PAUSE_JOBS" && kind !== "RESUME_JOBS";
   const body = () => [
-    about && code(about),
+    task && code(task),
     described(selection),
     h(
       "div",
@@ -135,7 +149,8 @@ async function openBulkDialog(kind, { list, ...selection }, about) {
         : notice(final ? "warn" : "busy", `${isCounting() ? "Counting…" : "Found"} ${plural(total(), noun)}`, effect),
     ),
     progress(counted),
-    mayEndSteps() && h("p", {}, `This includes any step of a workflow that matches. ${WITHOUT_A_STEP}`),
+    effects()?.notices,
+    executions?.failure_group && counted.matches.size > 1 && notice("warn", "Their errors differ.", DIFFERENT_ERRORS),
     counted.matches.size > 0 && examples(counted.matches, total(), noun),
     !counted.pending &&
       needsCount() &&
@@ -154,7 +169,8 @@ async function openBulkDialog(kind, { list, ...selection }, about) {
     verb: `${verb} them`,
     final,
     body,
-    ready: () => !isCounting() && total() > 0 && (!needsCount() || form.count.trim() === String(total())),
+    ready: () =>
+      !isCounting() && !effects()?.pending && total() > 0 && (!needsCount() || form.count.trim() === String(total())),
     async submit() {
       // During an upgrade, the pages may not identify their items yet.
       const items = counted.pages.every(Boolean) && { counted: counted.pages };

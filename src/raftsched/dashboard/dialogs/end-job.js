@@ -5,7 +5,7 @@
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
-import { count, listed } from "../lib/format.js";
+import { listedFew } from "../lib/format.js";
 import { unfinishedExecutions } from "../panels/retries.js";
 import { action } from "../ui/action.js";
 import { closeDialog, openDialog } from "../ui/dialog.js";
@@ -21,29 +21,34 @@ const NAMED_STEPS = 5;
 
 /** @param {"Cancel" | "Delete"} verb @param {Api.Job} job @param {string} effect @param {() => Promise<unknown>} submit */
 export function endJob(verb, job, effect, submit) {
-  const confirmation = confirmationDialog(verb, jobName(job), effect, submit);
+  function unfinished() {
+    const { data, problem } = unfinishedExecutions(job);
+    return data?.items ?? (problem && []);
+  }
+  const confirmation = confirmationDialog(verb, jobName(job), effect, submit, unfinished);
   const running = () =>
-    unfinishedExecutions(job).data?.items.find(
-      ({ status, children }) => status === "RUNNING" && !(children && verb === "Cancel"),
-    );
+    unfinished()?.find(({ status, children }) => status === "RUNNING" && !(children && verb === "Cancel"));
   const body = () => {
     const run = running();
     return [confirmation.body(), job.step && stepWarning(job), run && offer(run, job, verb)];
   };
-  return action(verb, `${verb}Job`, () => openDialog({ ...confirmation, body, ready: () => !running() }), {
-    variant: "bad",
-    about: jobName(job),
-  });
+  return action(
+    verb,
+    `${verb}Job`,
+    () => openDialog({ ...confirmation, body, ready: () => !running() && confirmation.ready() }),
+    {
+      variant: "bad",
+      about: jobName(job),
+    },
+  );
 }
 
 /** @param {Api.Job} job */
 function stepWarning({ workflow_id, workflow_name, step }) {
   const { data } = read("GET /api/workflows/{workflow_id}/run", { workflow_id, by: "id" }, { all: true, once: true });
   const later = data?.nodes.filter(({ depends_on }) => depends_on.includes(step)).map(({ name }) => name) ?? [];
-  const names = later.slice(0, NAMED_STEPS);
-  if (later.length > NAMED_STEPS) names.push(`${count(later.length - NAMED_STEPS)} more`);
   return notice("warn", `This job is a step of the workflow ${workflow_name || workflow_id}.`, [
-    later.length > 0 && `It is an upstream of ${listed(names)}. `,
+    later.length > 0 && `It is an upstream of ${listedFew(later, NAMED_STEPS)}. `,
     WITHOUT_A_STEP,
   ]);
 }

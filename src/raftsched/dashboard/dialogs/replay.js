@@ -1,8 +1,9 @@
-// Replays one dead letter. For a flow, a dialog first offers to continue, to go back to a step, or to start over.
+// Replays or discards one dead letter. For a flow's replay, a dialog first offers to continue, to go back to a step, or
+// to start over.
 
 import { change } from "../api/change.js";
+import { call, Problem } from "../api/client.js";
 import { read } from "../api/readings.js";
-import { mayUseQueue } from "../api/rights.js";
 import { h } from "../lib/dom.js";
 import { plural, sentence } from "../lib/format.js";
 import { redraw } from "../lib/redraw.js";
@@ -17,7 +18,6 @@ import { showToast } from "../ui/toast.js";
 import { STARTS_OVER } from "./bulk.js";
 
 const ENTRIES_OFFERED = 100;
-const STEPS_NAMED = 10;
 // The choices that start over, and that continue with a changed payload. Every other choice is a `from_entry`.
 const KEEP_JOURNAL = "@keep-journal";
 const START_OVER = "@start-over";
@@ -40,10 +40,24 @@ export const isDeadFlow = (run) => isReplayable(run) && !!run.journal?.entries;
 /** @param {Api.Execution} run @param {How} how */
 export async function replay({ execution_id }, how) {
   const execution_ids = [execution_id ?? ""];
-  const { new_execution_ids } = await change("POST /api/dead-letter:replay", { execution_ids, ...how });
+  const response = await change("POST /api/dead-letter:replay", { execution_ids, ...how });
+  const [replayId] = response.new_execution_ids;
+  if (response.already_replayed.length) throw alreadyReplayed(execution_id, replayId);
   showToast(`Replayed execution ${execution_id}.`);
-  navigate(`runs/${new_execution_ids[0]}`);
+  navigate(`runs/${replayId}`);
 }
+
+/** @param {Api.Execution} run */
+export async function discard({ execution_id }) {
+  await change("POST /api/dead-letter:discard", { execution_ids: [execution_id ?? ""] });
+  // The API accepts the discard of a dead letter that was replayed, and leaves it as it is.
+  const { replayed_as } = await call("GET /api/executions/{execution_id}", { execution_id, linearizable: true });
+  if (replayed_as) throw alreadyReplayed(execution_id, replayed_as);
+}
+
+/** @param {string | null} id @param {string | null} replayId */
+const alreadyReplayed = (id, replayId) =>
+  new Problem(409, `Execution ${id} was already replayed as execution ${replayId}, so this request changed nothing.`);
 
 /** @param {Api.Execution} run @param {string} [about] */
 export const replayAction = (run, about) =>
@@ -58,29 +72,6 @@ export const replayAction = (run, about) =>
  */
 const preview = ({ execution_id }, { from_entry, afresh } = {}) =>
   read("GET /api/executions/{execution_id}/replay-preview", { execution_id, from_entry, afresh }, { once: true });
-
-/**
- * Whether `newRunNotice` has what it needs.
- * @param {Api.Execution} run
- */
-export const knowsRepeats = (run) => !preview(run, { afresh: true }).pending;
-
-/**
- * Returns the warning for a dialog that starts a new run beside a dead flow.
- * @param {Api.Execution} run
- */
-export function newRunNotice(run) {
-  const steps = preview(run, { afresh: true }).data?.finished_steps ?? [];
-  const more = steps.length > STEPS_NAMED ? ` and ${steps.length - STEPS_NAMED} more` : "";
-  const named = steps.length ? `: ${steps.slice(0, STEPS_NAMED).map(visible).join(", ")}${more}` : "";
-  return notice(
-    "warn",
-    `Replay execution ${run.execution_id} to continue where it failed.`,
-    `A new run repeats its children and finished steps${named}. ` +
-      "If the new run takes its place, discard the dead letter, so that nobody replays it too.",
-    mayUseQueue(run.queue) && replayAction(run),
-  );
-}
 
 /** @param {Api.Execution} run */
 function openReplayDialog(run) {

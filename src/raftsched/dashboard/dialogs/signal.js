@@ -2,10 +2,11 @@
 
 import { change } from "../api/change.js";
 import { action } from "../ui/action.js";
-import { requireJson } from "../ui/data.js";
+import { requireJson, visible } from "../ui/data.js";
 import { openDialog } from "../ui/dialog.js";
 import { field } from "../ui/fields.js";
 import { isSleep } from "../ui/status.js";
+import { showToast } from "../ui/toast.js";
 
 /** @param {Api.Execution} run */
 export function signalAction({ execution_id, waiting }) {
@@ -28,11 +29,13 @@ function openSignalDialog(execution_id, signals) {
     // The JSON is sent as text, because parsing it would round large numbers.
     const value_text = form.value.trim();
     if (value_text) requireJson(value_text, "value");
-    await change("POST /api/executions/{execution_id}:signal", {
+    const { existed } = await change("POST /api/executions/{execution_id}:signal", {
       execution_id,
       signal: form.signal,
       ...(value_text && { value_text, encoding: "JSON" }),
     });
+    const signal = `signal “${visible(form.signal)}”`;
+    showToast(existed ? `The ${signal} had this value already.` : `Sent the ${signal} to execution ${execution_id}.`);
   }
   openDialog({
     title: choices ? "Send a signal" : `Send the signal “${form.signal}”`,

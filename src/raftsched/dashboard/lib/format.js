@@ -33,6 +33,13 @@ export const words = (name) => capitalized(name.replace(/_|(?<=[a-z])(?=[A-Z])/g
 export const listed = (items, word = "and") =>
   items.length > 1 ? `${items.slice(0, -1).join(", ")} ${word} ${items.at(-1)}` : items.join("");
 
+/**
+ * Works like `listed`, and only counts the items after the first few.
+ * @param {string[]} items
+ */
+export const listedFew = (items, most = 10) =>
+  listed(items.length > most ? [...items.slice(0, most), `${count(items.length - most)} more`] : items);
+
 /** @template T @param {T[]} items @param {(item: T) => number} amount */
 export const sum = (items, amount) => items.reduce((total, item) => total + amount(item), 0);
 

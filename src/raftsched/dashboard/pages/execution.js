@@ -4,7 +4,7 @@ import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
 import { mayUseQueue } from "../api/rights.js";
 import { irreversibleAction } from "../dialogs/final.js";
-import { isReplayable, replay, replayAction } from "../dialogs/replay.js";
+import { discard, isReplayable, replay, replayAction } from "../dialogs/replay.js";
 import { signalAction } from "../dialogs/signal.js";
 import { openTriggerDialog, WITH_PAYLOAD } from "../dialogs/trigger.js";
 import { words } from "../lib/format.js";
@@ -88,7 +88,7 @@ function details(run, job) {
     facts({
       "Scheduled for": at(run.scheduled_for),
       Fired: at(run.fire_time),
-      Ended: hasEnded(run) && run.end_time && at(run.end_time),
+      [endLabel(run)]: hasEnded(run) && run.end_time && at(run.end_time),
       [nextLabel(run)]: run.retry_time && at(run.retry_time),
       "Started by": startedBy(run, job),
       "Earlier rounds": !!Number(run.journal?.round) && String(run.journal?.round),
@@ -105,10 +105,11 @@ function details(run, job) {
 /** @param {Api.Execution} run @param {Api.Job | undefined} job */
 function actions(run, job) {
   const { execution_id } = run;
-  const execution_ids = [execution_id ?? ""];
   const name = `execution ${execution_id}`;
   const mayStart = mayUseQueue(run.queue);
   if (!hasEnded(run)) {
+    const later =
+      run.step && " The workflow's later steps run without it, or not at all, as their dependency rules say.";
     return [
       mayStart && signalAction(run),
       mayStart &&
@@ -118,8 +119,9 @@ function actions(run, job) {
         "Cancel",
         "CancelExecution",
         name,
-        withDescendants(run, "A running handler is asked to stop."),
+        withDescendants(run, `The execution gets no further attempt, and a running handler is asked to stop.${later}`),
         () => change("POST /api/executions/{execution_id}:cancel", { execution_id }),
+        () => [read("GET /api/executions/{execution_id}", { execution_id }).data ?? run],
       ),
     ];
   }
@@ -142,11 +144,22 @@ function actions(run, job) {
         () => openTriggerDialog(job, dataOf(run, "payload"), run),
       ),
     isUnresolved &&
-      irreversibleAction("Discard", "DiscardDeadLetters", name, "The dead letter can no longer be replayed.", () =>
-        change("POST /api/dead-letter:discard", { execution_ids }),
+      irreversibleAction(
+        "Discard",
+        "DiscardDeadLetters",
+        name,
+        withDescendants(run, "The dead letter can no longer be replayed."),
+        () => discard(run),
       ),
   ];
 }
+
+/**
+ * A cancel may have come long after the last attempt, while the execution waited for its retry.
+ * @param {Api.Execution} run
+ */
+const endLabel = ({ status, cancel_requested }) =>
+  status === "CANCELLED" && !cancel_requested ? "Last attempt ended" : "Ended";
 
 /**
  * Returns the label of the time at which the execution runs again.

@@ -8,7 +8,7 @@ import { bulkProgress } from "../panels/bulk-actions.js";
 import { executionTable } from "../panels/execution-table.js";
 import { explainSearchedTask } from "../panels/explanation.js";
 import { chip, chosen, exactFilter, filter, filters, period, since } from "../ui/filters.js";
-import { asQuery, isSearching, jobSearch, searchFields, searchOptions } from "../ui/job-search.js";
+import { asQuery, isSearching, jobSearch, LOOKUP, searchedId, searchFields, searchOptions } from "../ui/job-search.js";
 import { empty, heading, link, sheet } from "../ui/layout.js";
 import { PAGE_SIZE, paged } from "../ui/loaded.js";
 
@@ -16,7 +16,8 @@ import { PAGE_SIZE, paged } from "../ui/loaded.js";
 const STATUSES = {
   running: ["RUNNING"],
   waiting: ["PENDING", "SNOOZED"],
-  flows_waiting: ["SNOOZED"],
+  ready: ["PENDING"],
+  flows_waiting: [],
   retrying: [],
   dead_letter: ["DEAD_LETTER"],
   unresolved: ["FAILED"],
@@ -30,7 +31,7 @@ const STATUS_CHOICES = {
 };
 
 export function executionsPage() {
-  const { q, namespace, handler, queue, cause, error_contains, parent, cursor } = route().query;
+  const { namespace, handler, queue, cause, error_contains, parent, cursor } = route().query;
   const kind = chosen("status", STATUSES);
   const executions = {
     ...searchFields(),
@@ -41,7 +42,7 @@ export function executionsPage() {
     failure_group: cause,
     error_contains,
     since: since(isSearching()),
-    statuses: kind && kind !== "retrying" ? STATUSES[kind] : undefined,
+    statuses: kind && STATUSES[kind].length ? STATUSES[kind] : undefined,
     retrying: kind === "retrying" || undefined,
     unresolved: kind === "unresolved",
   };
@@ -55,8 +56,10 @@ export function executionsPage() {
   const list = () => read("GET /api/executions", { ...asQuery(executions), ...page }, options);
   const reading = list();
   // A bulk action cannot select the waiting flows: it would also cancel the executions that only snooze.
-  const areUnfinished = ["running", "waiting", "retrying"].includes(kind ?? "");
-  const id = /^#?(\d+)$/.exec(q ?? "")?.[1];
+  const areUnfinished = ["running", "waiting", "ready", "retrying"].includes(kind ?? "");
+  const id = searchedId();
+  const found =
+    id && read("GET /api/executions/{execution_id}", { execution_id: id }, LOOKUP).data?.execution_id === id;
   return [
     heading("Executions", {
       detail: "The executions of all jobs, newest first",
@@ -74,7 +77,7 @@ export function executionsPage() {
       chip("parent"),
     ),
     bulkProgress(),
-    id && link(`Open the execution with the id ${id}`, `runs/${id}`),
+    found && link(`Open the execution with the id ${id}`, `runs/${id}`),
     explainSearchedTask(reading.data?.items),
     sheet(paged(reading, empty("No executions found"), executionTable)),
   ];

@@ -80,7 +80,7 @@ function actions(job) {
   const pause = () =>
     openPauseDialog(
       name,
-      "The job does not fire until it is resumed. Executions in progress continue.",
+      "Until it is resumed, the job starts no run, not even a queued one or that of a backfill. Executions in progress continue.",
       (note) => change("POST /api/jobs/{job_id}:pause", { job_id, note }),
       async () => (await latestJob(job)).pause_note,
     );
@@ -117,13 +117,24 @@ function actions(job) {
       : (isOpen || hasPendingRuns) && action("Pause", "PauseJob", pause),
     mayStart && isOpen && action("Edit", "UpdateJob", () => openEditDialog(job)),
     (isOpen || status === "ACTIVE" || hasPendingRuns || (isCompleted && unfinished.length > 0)) &&
-      endJob("Cancel", job, withDescendants(job, "The job never runs again, and its history stays."), () =>
-        change("DELETE /api/jobs/{job_id}", { job_id }),
+      endJob(
+        "Cancel",
+        job,
+        withDescendants(
+          job,
+          "The job never runs again, and its unfinished executions are cancelled. Its history stays.",
+        ),
+        () => change("DELETE /api/jobs/{job_id}", { job_id }),
       ),
-    endJob("Delete", job, "The job, its history and its children are removed.", async () => {
-      await change("POST /api/jobs/{job_id}:delete", { job_id });
-      showToast(`Deleted ${name}.`);
-      navigate("jobs");
-    }),
+    endJob(
+      "Delete",
+      job,
+      "The job, its unfinished executions, its history and its children are removed. The cleanups of unfinished flows among them start.",
+      async () => {
+        await change("POST /api/jobs/{job_id}:delete", { job_id });
+        showToast(`Deleted ${name}.`);
+        navigate("jobs");
+      },
+    ),
   ];
 }

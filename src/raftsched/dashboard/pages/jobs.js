@@ -18,7 +18,9 @@ import {
   asQuery,
   isSearching,
   jobSearch,
+  LOOKUP,
   namedValue,
+  searchedId,
   searchFields,
   searchOptions,
 } from "../ui/job-search.js";
@@ -59,7 +61,7 @@ export const NO_JOBS = empty(
 );
 
 export function jobsPage() {
-  const { q, namespace, handler, queue, label, parent, cursor } = route().query;
+  const { namespace, handler, queue, label, parent, cursor } = route().query;
   const outcome = chosen("outcome", OUTCOMES);
   const where = {
     ...searchFields(),
@@ -82,7 +84,8 @@ export function jobsPage() {
   const selection = { jobs: where, list };
   const isFiltered = Object.values(where).some(Boolean);
   const total = ownNamespace() ? undefined : status().data?.jobs;
-  const id = /^#?(\d+)$/.exec(q ?? "")?.[1];
+  const id = searchedId();
+  const found = id && read("GET /api/jobs/{job_id}", { job_id: id, by: "id" }, LOOKUP).data?.job_id === id;
   return [
     heading("Jobs", {
       detail: ownNamespace() ? `In the namespace ${ownNamespace()}` : `${count(total ?? 0)} registered`,
@@ -111,7 +114,7 @@ export function jobsPage() {
       chip("parent"),
     ),
     bulkProgress(),
-    id && link(`Open the job with the id ${id}`, `jobs/${id}`),
+    found && link(`Open the job with the id ${id}`, `jobs/${id}`),
     explainSearchedTask(reading.data?.items),
     sheet(paged(reading, total === 0 ? NO_JOBS : empty("No job matches", link("Clear the filters", "jobs")), jobTable)),
   ];
@@ -186,10 +189,16 @@ function jobTable(jobs) {
 }
 
 /**
- * Shows when a run has ended, or else when it was due. In a retry or a wait, `end_time` is only the end of an attempt.
+ * Shows when a run wakes or has ended, or else when it was due. In a retry or a wait, and after a cancel, `end_time` is
+ * only the end of an attempt.
  * @param {Api.Run | null} run
  */
-const runTime = (run) => run && ago((hasEnded({ status: run.outcome }) && run.end_time) || run.scheduled_for);
+function runTime(run) {
+  if (!run) return undefined;
+  if (run.waits_for === "sleep" && run.wake_time) return ["wakes ", ago(run.wake_time)];
+  if (run.outcome === "CANCELLED") return ["due ", ago(run.scheduled_for)];
+  return ago((hasEnded({ status: run.outcome }) && run.end_time) || run.scheduled_for);
+}
 
 /** @param {Api.Run | null} run */
 function lastRun(run) {

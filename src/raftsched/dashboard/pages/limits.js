@@ -90,7 +90,9 @@ function actions(limit) {
       "Delete",
       "DeleteLimit",
       about,
-      "The executions that it throttles become available to workers immediately.",
+      scope === "TENANT" && !limit.is_default
+        ? "The tenant gets the default limit if there is one. Otherwise its throttled executions start at once."
+        : "The executions that it throttles become available to workers immediately.",
       () => change("DELETE /api/limits/{scope}/{name}", { scope, name }),
     ),
   ];

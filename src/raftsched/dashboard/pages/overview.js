@@ -110,7 +110,7 @@ function figures(load, slowest) {
       "Waiting",
       count(load.overdue + load.ready),
       waitMs ? `the oldest for ${duration(waitMs)}` : "no delay",
-      href("queues"),
+      href("queues", { show: "busy" }),
       waitMs > MINUTE_MS && "warn",
     ),
     figure(
@@ -136,7 +136,7 @@ function figures(load, slowest) {
       figure(
         "Flows waiting",
         `${count(load.waiting_flows)}${load.more_waiting_flows ? "+" : ""}`,
-        "asleep, or for a signal or children",
+        "asleep, or for a signal, children or a retry",
         href("runs", { status: "flows_waiting" }),
       ),
   );

@@ -5,14 +5,14 @@ import { h } from "../lib/dom.js";
 import { plural, rate } from "../lib/format.js";
 import { explainQueue } from "../panels/explanation.js";
 import { queueHistory } from "../panels/queue-history.js";
-import { oldestWait, queueBadge, queueSwitch } from "../panels/queue-table.js";
+import { oldestWait, otherNamespaces, queueBadge, queueSwitch } from "../panels/queue-table.js";
 import { card, facts, heading, link } from "../ui/layout.js";
 import { loadedPage } from "../ui/loaded.js";
-import { workerList } from "./workers.js";
+import { OUTLOOK, workerList } from "./workers.js";
 
 /** @param {string} name */
 export function queuePage(name) {
-  const outlook = read("GET /api/queues/{name}/outlook", { name }, { everyMs: 4000 });
+  const outlook = read("GET /api/queues/{name}/outlook", { name }, OUTLOOK);
   const later = outlook.problem ? undefined : outlook.data;
   return loadedPage(name, read("GET /api/queues/{name}", { name }), (queue) => [
     heading(name, { parent: link("Queues", "queues"), badge: queueBadge(queue), actions: queueSwitch(queue) }),
@@ -24,7 +24,8 @@ export function queuePage(name) {
         "Now",
         link("Jobs of this queue", "jobs", { queue: name }),
         facts({
-          Waiting: link(plural(queue.ready, "execution"), "runs", { queue: name, status: "waiting" }),
+          Waiting: link(plural(queue.ready, "execution"), "runs", { queue: name, status: "ready" }),
+          "Waiting in namespaces": otherNamespaces(queue),
           "Longest wait": oldestWait(queue),
           Running: link(plural(queue.running, "execution"), "runs", { queue: name, status: "running" }),
           Retrying:
@@ -52,7 +53,7 @@ export function queuePage(name) {
       ),
     ),
     queueHistory(name),
-    card("Workers", undefined, workerList(name)),
+    card("Workers", undefined, workerList(queue)),
   ]);
 }
 

@@ -8,7 +8,8 @@ import { graph } from "../charts/graph.js";
 import { ribbon } from "../charts/ribbon.js";
 import { irreversibleAction } from "../dialogs/final.js";
 import { openPauseDialog } from "../dialogs/pause.js";
-import { isDeadFlow, isReplayable, knowsRepeats, newRunNotice, replayAction } from "../dialogs/replay.js";
+import { repeatWarning } from "../dialogs/repeats.js";
+import { isDeadFlow, isReplayable, replayAction } from "../dialogs/replay.js";
 import { h } from "../lib/dom.js";
 import { count, plural, words } from "../lib/format.js";
 import { hrefWith, route, updateQuery } from "../lib/route.js";
@@ -102,7 +103,7 @@ function stepCard({ name, job_id, handler, depends_on, rule, status, execution, 
       execution && isReplayable(execution) && mayUseQueue(execution.queue) && replayAction(execution, `step ${name}`),
     ],
     facts({
-      Error: execution?.error && code(errorLine(execution.error)),
+      Error: execution?.error && code(errorLine(execution)),
       Job: jobLink({ job_id, workflow_id: workflow.id, workflow_name: workflow.name, step: name }),
       Handler: handler,
       Execution: execution && executionLink(execution.execution_id),
@@ -145,7 +146,7 @@ function actions(workflow, nodes) {
   const replaced = workflow.name
     ? " If this workflow has replaced another, the runs of that predecessor continue."
     : "";
-  const effect = `Every step and its unfinished executions are cancelled.${replaced}`;
+  const effect = `Every step and its unfinished executions are cancelled, with their children. Flows among them start their cleanups.${replaced}`;
   const pause = () =>
     openPauseDialog(
       name,
@@ -160,18 +161,21 @@ function actions(workflow, nodes) {
         return latest.workflow?.pause_note ?? "";
       },
     );
-  const deadFlows = nodes
-    .flatMap(({ execution }) => (execution && isDeadFlow(execution) ? [execution] : []))
-    .slice(0, FEW_STEPS);
+  const runs = nodes.flatMap(({ execution }) => execution ?? []);
+  const repeats = () =>
+    runs
+      .filter((run) => isDeadFlow(run) || (run.journal && run.cause === "REPLAY"))
+      .slice(0, FEW_STEPS)
+      .map(({ execution_id }) => repeatWarning(execution_id, false));
   const trigger = () =>
     openDialog({
       title: `Run ${name} now`,
       verb: "Run now",
       body: () => [
-        deadFlows.map(newRunNotice),
-        h("p", {}, `This starts a run of ${plural(workflow.node_count, "step")}.`),
+        repeats().map(({ notice }) => notice),
+        h("p", {}, `This starts a run of ${plural(workflow.node_count, "step")} for the present time.`),
       ],
-      ready: () => deadFlows.every(knowsRepeats),
+      ready: () => !repeats().some(({ pending }) => pending),
       submit: async () => {
         await change("POST /api/workflows/{workflow_id}:trigger", { workflow_id });
         updateQuery({ tick: undefined });
@@ -179,13 +183,18 @@ function actions(workflow, nodes) {
     });
   return [
     status === "SCHEDULED" &&
-      action("Run now", "TriggerWorkflow", trigger, { variant: deadFlows.length ? undefined : "primary" }),
+      action("Run now", "TriggerWorkflow", trigger, { variant: runs.some(isDeadFlow) ? undefined : "primary" }),
     status === "PAUSED" || (hasEnded && hasPausedRoot(nodes))
       ? action("Resume", "ResumeWorkflow", () => change("POST /api/workflows/{workflow_id}:resume", { workflow_id }))
       : isOpen && action("Pause", "PauseWorkflow", pause),
     isOpen &&
-      irreversibleAction("Cancel", "CancelWorkflow", name, effect, () =>
-        change("DELETE /api/workflows/{workflow_id}", { workflow_id }),
+      irreversibleAction(
+        "Cancel",
+        "CancelWorkflow",
+        name,
+        effect,
+        () => change("DELETE /api/workflows/{workflow_id}", { workflow_id }),
+        () => runs,
       ),
   ];
 }

@@ -34,7 +34,7 @@ export function attempts(run) {
         const [startMs, endMs] = spans[position];
         const outcome = outcomeOf(attempt, run);
         // The execution stores a longer text of the newest error than the attempt does.
-        const error = (attempt === lastFailure && run.error) || attempt.error;
+        const failed = attempt === lastFailure && run.error ? run : attempt;
         // A command's error quotes the end of its output.
         const isInLog = run.handler === SHELL_HANDLER && !!attempt.output;
         return h(
@@ -54,12 +54,12 @@ export function attempts(run) {
             attempt.token && [" · fencing token ", code(attempt.token)],
             attempt.error_class === "raftsched.Shutdown" && " · released when the worker stopped, which is no failure",
           ),
-          error &&
+          failed.error &&
             h(
               "details",
               { open: attempt === lastFailure && !isInLog },
-              h("summary", {}, errorLine(visible(error))),
-              block(visible(error)),
+              h("summary", {}, visible(errorLine(failed))),
+              block(visible(failed.error)),
             ),
         );
       }),

@@ -25,6 +25,7 @@ export function auditList(records) {
             {},
             h("strong", {}, words(record.action.split(".").reverse().join(" ").replaceAll("-", " "))),
             subject(record),
+            !["", "default"].includes(record.namespace) && h("span.muted", {}, `in ${record.namespace}`),
           ),
           h("span.detail", { title: record.caller?.address }, callerName(record.caller), " · ", at(record.time)),
         ),

@@ -14,6 +14,7 @@ import { badge } from "../ui/status.js";
 import { ago } from "../ui/times.js";
 
 const RECENT_MS = 30_000;
+const OPEN_REFUSALS = 5;
 
 /** Shows the bulk actions that are in progress or have just ended. */
 export function bulkProgress() {
@@ -28,6 +29,9 @@ export const bulkList = (actions) => h("ul.lines", {}, actions.map(line));
 /** @param {Api.BulkAction} bulk */
 function line(bulk) {
   const { id, kind, status, changed, expected, refused, refusals, progress, caller, create_time } = bulk;
+  const unmatched = status === "DONE" ? expected - changed - refused : 0;
+  const isPartial = status === "DONE" && refused > 0;
+  const path = kind?.endsWith("_JOBS") ? "jobs" : "runs";
   const stop =
     status === "RUNNING" &&
     action("Stop", "CancelBulkAction", () => change("POST /api/bulk-actions/{id}:cancel", { id }), {
@@ -46,7 +50,13 @@ function line(bulk) {
         `: ${count(changed)}`,
         expected > 0 && ` of ${count(expected)}`,
       ),
-      h("div.row", {}, h("span.detail", {}, callerName(caller), " · ", ago(create_time)), badge(status), stop),
+      h(
+        "div.row",
+        {},
+        h("span.detail", {}, callerName(caller), " · ", ago(create_time)),
+        badge(isPartial ? "PARTLY_DONE" : status),
+        stop,
+      ),
     ),
     h(
       "p.detail",
@@ -54,12 +64,13 @@ function line(bulk) {
       conditions(bulk).map(([label, value], at) => [at > 0 && " · ", `${label}: `, h("bdi", {}, code(value))]),
     ),
     status === "RUNNING" && meter(`Bulk action ${id}`, progress),
+    unmatched > 0 && h("p.detail", {}, `${count(unmatched)} no longer matched.`),
     refused > 0 &&
       h(
         "details",
-        {},
+        { open: refused <= OPEN_REFUSALS },
         h("summary", {}, `${count(refused)} refused`),
-        refusals.map((one) => h("p.detail", {}, `#${one.id}: ${one.message}`)),
+        refusals.map((one) => h("p.detail", {}, link(`#${one.id}`, `${path}/${one.id}`), `: ${one.message}`)),
       ),
   );
 }

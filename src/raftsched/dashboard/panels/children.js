@@ -53,7 +53,7 @@ export function countsText({ total, unfinished, failed }) {
 
 /** @param {Api.Child} child */
 function childLine(child) {
-  const details = [child.key, child.children && `Children: ${countsText(child.children)}`, errorLine(child.error)];
+  const details = [child.key, child.children && `Children: ${countsText(child.children)}`, errorLine(child)];
   return h(
     "li",
     { key: child.job_id },
@@ -67,8 +67,10 @@ export const parentLink = ({ parent }) =>
   parent && link(`Child of job ${parent.job_id}`, `runs/${parent.execution_id}`);
 
 /**
- * Extends the description of a cancel's effect, if the cancel reaches children.
+ * Extends the description of an effect, if it cancels children.
  * @param {Api.Job | Api.Execution} parent @param {string} effect
  */
 export const withDescendants = ({ children }, effect) =>
-  children?.unfinished ? `${effect} Its unfinished children and their descendants are cancelled too.` : effect;
+  children?.unfinished
+    ? `${effect} Its unfinished children and their descendants are cancelled too, which starts any cleanups of theirs.`
+    : effect;

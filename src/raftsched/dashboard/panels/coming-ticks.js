@@ -3,7 +3,7 @@
 import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
 import { capitalized, plural, sentence } from "../lib/format.js";
-import { HOUR_MS, knowsZone, ms, userZone } from "../lib/time.js";
+import { DAY_MS, knowsZone, MINUTE_MS, ms, userZone } from "../lib/time.js";
 import { card } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
 import { table } from "../ui/table.js";
@@ -11,9 +11,8 @@ import { ago, at } from "../ui/times.js";
 
 const SHOWN_TICKS = 5;
 const SHOWN_MARKS = 5;
-// With this many ticks, the search covers both daylight saving changes of a year for a daily schedule.
-const SEARCHED_TICKS = 370;
-const YEAR_MS = 366 * 24 * HOUR_MS;
+// A request for the notes on a year.
+const YEAR = { count: 1, mark_days: 366 };
 
 /** @typedef {Api.Calls["POST /api/schedules:preview"]["request"]["job"]} Schedule */
 
@@ -30,8 +29,12 @@ export const scheduleOf = ({ namespace, name, handler, cron, interval }) => ({
 export function comingTicks(job) {
   const zone = job.cron?.time_zone;
   const preview = read("POST /api/schedules:preview", { job: scheduleOf(job), count: SHOWN_TICKS });
-  const count = job.cron && preview.data && ticksOfYear(preview.data.ticks);
-  const year = count ? read("POST /api/schedules:preview", { job: scheduleOf(job), count }).data : undefined;
+  // Exceptions may cover thousands of a frequent schedule's ticks, so its notes are refreshed less often.
+  const next = preview.data?.ticks ?? [];
+  const isFrequent = ms(next.at(-1) ?? 0) - ms(next[0] ?? 0) < DAY_MS;
+  const year =
+    job.cron &&
+    read("POST /api/schedules:preview", { job: scheduleOf(job), ...YEAR }, { everyMs: isFrequent ? 9000 : 0 }).data;
   return card(
     "Coming ticks",
     job.status === "PAUSED" && "once resumed",
@@ -57,22 +60,11 @@ export function comingTicks(job) {
 }
 
 /**
- * Estimates from the next ticks how many cover a year. Searching centuries of a rare schedule at each refresh would be
- * costly. The result is rounded up, so that the request stays the same as time passes.
- * @param {(string | null)[]} ticks
- */
-function ticksOfYear(ticks) {
-  if (ticks.length < SHOWN_TICKS) return SHOWN_TICKS;
-  const gapMs = (ms(ticks.at(-1) ?? 0) - ms(ticks[0] ?? 0)) / (ticks.length - 1);
-  return Math.min(Math.max(2 ** Math.ceil(Math.log2(YEAR_MS / gapMs)), SHOWN_TICKS), SEARCHED_TICKS);
-}
-
-/**
  * Lists the notes of a schedule that the user is editing.
  * @param {Schedule} job
  */
 export function scheduleMarks(job) {
-  const { data } = read("POST /api/schedules:preview", { job, count: SEARCHED_TICKS }, { typed: true });
+  const { data } = read("POST /api/schedules:preview", { job, ...YEAR }, { typed: true, everyMs: MINUTE_MS });
   return data && markList(data);
 }
 
@@ -83,24 +75,21 @@ export function scheduleMarks(job) {
 function markList({ marks, marks_incomplete }) {
   // Exceptions and clock changes have separate limits, so that many holidays cannot push the clock changes off the list.
   const kinds = Map.groupBy(marks, ({ cause }) => (cause ? "exception" : "clock change"));
-  const lines = [...kinds].map(([noun, same]) => [
-    same
-      .slice(0, SHOWN_MARKS)
-      .map(({ kind, cause, note }) =>
-        h(
-          "li.detail.mark",
-          {},
-          h("span.badge", { class: cause || kind === "CLOCK_CHANGE" ? "plain" : "warn" }, capitalized(noun)),
-          " ",
-          note,
-        ),
-      ),
-    same.length > SHOWN_MARKS &&
+  const lines = [...kinds].map(([noun, same]) => {
+    const items = same.map(({ kind, cause, note }) =>
       h(
-        "li.detail",
+        "li.detail.mark",
         {},
-        `And ${marks_incomplete ? "at least " : ""}${plural(same.length - SHOWN_MARKS, `more ${noun}`)}.`,
+        h("span.badge", { class: cause || kind === "CLOCK_CHANGE" ? "plain" : "warn" }, capitalized(noun)),
+        " ",
+        note,
       ),
-  ]);
-  return marks.length > 0 && h("ul.lines", {}, lines);
+    );
+    const rest = items.splice(SHOWN_MARKS);
+    const more = h("summary", {}, `And ${plural(rest.length, `more ${noun}`)}`);
+    return [items, rest.length > 0 && h("li.detail", {}, h("details", {}, more, h("ul.lines", {}, rest)))];
+  });
+  const stopped =
+    marks_incomplete && h("li.detail", {}, "The search has stopped early, so later exceptions are missing.");
+  return (marks.length > 0 || stopped) && h("ul.lines", {}, lines, stopped);
 }

@@ -3,11 +3,11 @@
 import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { isPhone } from "../lib/screen.js";
-import { duration, ms, now } from "../lib/time.js";
+import { duration, moment, ms, now } from "../lib/time.js";
 import { argumentsLine } from "../ui/job-search.js";
 import { link } from "../ui/layout.js";
 import { errorLine, executionName, graphLink, inNamespace } from "../ui/names.js";
-import { badge, executionStatus, hasEnded } from "../ui/status.js";
+import { badge, executionStatus, hasEnded, isPause, isSleep } from "../ui/status.js";
 import { briefTable, table, twoLines } from "../ui/table.js";
 import { ago, at } from "../ui/times.js";
 
@@ -25,7 +25,13 @@ export function executionDuration({ status, lease_time, start_time, end_time }) 
 export function executionNote(run) {
   if (run.replayed_as) return `Replayed as execution ${run.replayed_as}`;
   if (run.discarded) return "Discarded";
-  return run.wait_reason ? sentence(run.wait_reason) : errorLine(run.error);
+  if (run.retry_time && isSleep(run.waiting?.signal)) {
+    const until = moment(run.retry_time);
+    return isPause(run.waiting?.signal)
+      ? `${sentence(run.wait_reason)} Next try: ${until}.`.trim()
+      : `Wakes on ${until}.`;
+  }
+  return run.wait_reason ? sentence(run.wait_reason) : errorLine(run);
 }
 
 /** @param {Api.Execution[]} runs */

@@ -121,7 +121,9 @@ export const errorClass = ({ error_class, example }) =>
 /** @param {Api.FailureGroup} group */
 function causeText(group) {
   // A pattern without a word, such as that of a KeyError, says nothing.
-  const text = group.count > 1 && /\p{L}/u.test(group.pattern) ? group.pattern : latestMessage(group);
+  const latest = latestMessage(group);
+  const differs = group.count > 1 && group.pattern !== latest;
+  const text = differs ? (/\p{L}/u.test(group.pattern) ? group.pattern : `${latest} (the latest)`) : latest;
   return [errorClass(group), text].filter(Boolean).join(": ");
 }
 
@@ -157,7 +159,7 @@ export const mayReplay = ({ dead_letters, example }) => dead_letters > 0 && (!ex
  * @param {Api.FailureGroup} group @param {import("../dialogs/bulk.js").Listed} listed
  */
 export function groupActions(group, { executions, list }) {
-  const selection = { executions: { ...executions, failure_group: group.id }, list };
+  const selection = { executions: { ...executions, failure_group: group.id }, list, task: taskName(group) };
   const about = `${taskName(group)}: ${causeText(group)}`;
   return (
     group.dead_letters > 0 && [

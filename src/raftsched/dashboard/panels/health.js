@@ -1,7 +1,7 @@
 // The top of the overview: either "healthy", or one list of the problems and of the largest
 // causes of failures.
 
-import { members, status } from "../api/cluster.js";
+import { isOutOfContact, members } from "../api/cluster.js";
 import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
@@ -44,7 +44,7 @@ export function health() {
   const { data, problem } = read("GET /api/health", {});
   const causes = largestCauses();
   // If the node is unreachable, shell/frame.js already reports that.
-  if (status().problem) return undefined;
+  if (isOutOfContact()) return undefined;
   if (data?.problems.length || causes.groups.length) return problemList(data?.problems ?? [], causes);
   if (problem) return unknown(sentence(problem.message));
   if (!data) return undefined;

@@ -200,7 +200,7 @@ function childTree(child, depth) {
       child.children && h("p.detail", {}, `Children: ${countsText(child.children)}`),
       child.journal?.warning && h("p.detail.warn.inked", {}, `Warning: ${visible(child.journal.warning)}`),
       valueLine(child, "result"),
-      child.error !== "cancelled" && errorText(child.error, ""),
+      child.error !== "cancelled" && errorText(child.error, "", child.error_line),
     ],
     start: child.fire_time,
     end: status === "ACTIVE" ? now() : child.end_time,
@@ -244,10 +244,10 @@ function valueLine(owner, name) {
   return folded(line, text, data.form === "Text" && line !== text);
 }
 
-/** @param {string} message @param {string} errorClass */
-function errorText(message, errorClass) {
+/** @param {string} message @param {string} errorClass @param {string} [error_line] */
+function errorText(message, errorClass, error_line) {
   const text = !errorClass || message.includes(className(errorClass)) ? message : `${errorClass}: ${message}`;
-  return text && folded(errorLine(text), text, text.trim().includes("\n"));
+  return text && folded(errorLine({ error: text, error_line }), text, text.trim().includes("\n"));
 }
 
 /**

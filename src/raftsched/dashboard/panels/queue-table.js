@@ -5,17 +5,24 @@ import { call } from "../api/client.js";
 import { may, mayUseQueue } from "../api/rights.js";
 import { openPauseDialog } from "../dialogs/pause.js";
 import { h } from "../lib/dom.js";
-import { count, rate } from "../lib/format.js";
+import { count, listedFew, rate } from "../lib/format.js";
 import { duration, durationMs, MINUTE_MS } from "../lib/time.js";
 import { action } from "../ui/action.js";
 import { NOTHING } from "../ui/layout.js";
 import { queueLink } from "../ui/names.js";
 import { badge } from "../ui/status.js";
-import { table } from "../ui/table.js";
+import { table, twoLines } from "../ui/table.js";
 
 /** @param {Api.QueueStatus} queue */
 export const queueBadge = ({ pause, ready, workers }) =>
   pause ? badge("PAUSED") : ready > 0 && !workers && badge("NO_WORKER");
+
+/**
+ * Lists the namespaces whose executions wait, unless that is only the default namespace.
+ * @param {Api.QueueStatus} queue
+ */
+export const otherNamespaces = ({ waiting_namespaces: names }) =>
+  names.some((name) => name !== "default") && listedFew(names, 5);
 
 /** @param {Api.QueueStatus} queue */
 export function oldestWait({ oldest_ready_age }) {
@@ -43,7 +50,14 @@ export function queueSwitch({ name, pause }) {
 /** @param {Api.QueueStatus[]} queues @param {boolean} whole also show the workers, the rates and the actions */
 export function queueTable(queues, whole = true) {
   return table(queues, ({ name }) => name, [
-    ["Queue", (queue) => h("div.caption", {}, queueLink(queue.name), queueBadge(queue))],
+    [
+      "Queue",
+      (queue) =>
+        twoLines(
+          h("div.caption", {}, queueLink(queue.name), queueBadge(queue)),
+          otherNamespaces(queue) && `Waiting in ${otherNamespaces(queue)}`,
+        ),
+    ],
     ["Waiting", ({ ready }) => count(ready), "number"],
     ["Longest wait", oldestWait, "number"],
     ["Running", ({ running }) => count(running), "number"],

@@ -17,6 +17,8 @@ export function runTimes(job) {
       : [];
   });
   if (runs.length < 2) return undefined;
+  // The occurrences are in the order of their ticks, which a backfill or a replay runs later.
+  runs.sort((one, other) => one.startMs - other.startMs);
   const latest = runs[runs.length - 1];
   const earlier = runs.slice(0, -1).toSorted((one, other) => one.tookMs - other.tookMs);
   const usual = duration(earlier[(earlier.length - 1) >> 1].tookMs);

@@ -1,6 +1,6 @@
 // The layout around every page: the navigation, the status line, and a notice if the node is down or has changed.
 
-import { checkFailover, status } from "../api/cluster.js";
+import { checkFailover, isOutOfContact, status } from "../api/cluster.js";
 import { session } from "../api/session.js";
 import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
@@ -33,10 +33,9 @@ function connection() {
   const { data, problem, readMs } = status();
   /** @param {import("../lib/dom.js").Child} message */
   const alert = (message) => h("div", { role: "alert" }, message);
-  if (problem && data) {
-    return alert(
-      notice("bad", sentence(problem.message), `This page shows data from ${clock(readMs)}, and keeps trying.`),
-    );
+  if (data && isOutOfContact()) {
+    const title = problem ? sentence(problem.message) : `Node ${data.node} does not respond.`;
+    return alert(notice("bad", title, `This page shows data from ${clock(readMs)}, and keeps trying.`));
   }
   if (data && data.health !== "SERVING") {
     const title = `Node ${data.node} is not serving: ${appearance(data.health).label.toLowerCase()}.`;

@@ -2,7 +2,7 @@
 // many nodes are connected. On the Nodes page it shows the node's applied log entry, and compares the nodes' state
 // digests.
 
-import { members, status } from "../api/cluster.js";
+import { isOutOfContact, members, status } from "../api/cluster.js";
 import { live, toggleFrozen } from "../api/live.js";
 import { may } from "../api/rights.js";
 import { h } from "../lib/dom.js";
@@ -13,10 +13,10 @@ import { clock } from "../lib/time.js";
 const DIFFER = "DIGESTS DIFFER";
 
 export function statusLine() {
-  const { data, problem, readMs } = status();
+  const { data, readMs } = status();
   const all = members();
   const tone =
-    problem || data?.health !== "SERVING"
+    isOutOfContact() || data?.health !== "SERVING"
       ? "bad"
       : all.some(({ health }) => health === "UNREACHABLE")
         ? "warn"
@@ -24,15 +24,7 @@ export function statusLine() {
   return h(
     "footer.status-line",
     {},
-    data
-      ? h(
-          "a.dot",
-          { class: tone, href: href("nodes") },
-          route().path === "nodes"
-            ? `Node ${data.node} as of entry ${count(data.applied_index)} · ${confirmation(data, all)} · ${digests(all)}`
-            : `Data from node ${data.node} · ${presence(data, all)}`,
-        )
-      : h("span", {}, "Connecting…"),
+    data ? h("a.dot", { class: tone, href: href("nodes") }, summary(data, all)) : h("span", {}, "Connecting…"),
     h(
       "div.row",
       {},
@@ -42,6 +34,14 @@ export function statusLine() {
       h("button", { onclick: toggleFrozen }, live.frozen ? "Go live" : "Freeze"),
     ),
   );
+}
+
+/** @param {Api.GetStatusResponse} cluster @param {ReturnType<typeof members>} all */
+function summary(cluster, all) {
+  const { node, applied_index } = cluster;
+  if (isOutOfContact()) return `Old data from node ${node} · no contact`;
+  if (route().path !== "nodes") return `Data from node ${node} · ${presence(cluster, all)}`;
+  return `Node ${node} as of entry ${count(applied_index)} · ${confirmation(cluster, all)} · ${digests(all)}`;
 }
 
 /** @param {Api.GetStatusResponse} cluster @param {ReturnType<typeof members>} all */

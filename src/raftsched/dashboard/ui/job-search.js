@@ -4,6 +4,7 @@
 import { h } from "../lib/dom.js";
 import { SHELL_HANDLER } from "../lib/host-status.js";
 import { route } from "../lib/route.js";
+import { MINUTE_MS } from "../lib/time.js";
 import { visible } from "./data.js";
 import { filter, pairFilter } from "./filters.js";
 
@@ -28,6 +29,12 @@ export function jobSearch(name = "q") {
 
 /** Returns the part of a text that the user has typed into `jobSearch`. */
 export const searchedText = (name = "q") => route().query[name]?.trim();
+
+/** Returns the searched text if it may be the id of a job or an execution. */
+export const searchedId = () => /^#?([1-9]\d{0,17})$/.exec(searchedText() ?? "")?.[1];
+
+/** The options of `read` for finding out whether the `searchedId` exists. Most numbers are no id, so errors are ignored. */
+export const LOOKUP = { typed: true, everyMs: MINUTE_MS };
 
 export const isSearching = (name = "q") => !!(searchedText(name) || route().query.argument);
 

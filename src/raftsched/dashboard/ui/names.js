@@ -74,12 +74,12 @@ export function callerName(caller) {
 export const className = (errorClass) => errorClass.split(".").at(-1) || "Error";
 
 /**
- * Returns an error's first line, without the module of its class. If that line ends in a colon, as before a command's
- * output, the last line is appended.
- * @param {string} error
+ * Returns the line that states an error's cause, without the module of its class. Unless the node has chosen it, that
+ * is the first line. If that ends in a colon, as before a command's output, the last line is appended.
+ * @param {{error: string, error_line?: string}} failed
  */
-export function errorLine(error) {
-  const [first, ...rest] = error
+export function errorLine({ error, error_line }) {
+  const [first, ...rest] = (error_line || error)
     .trim()
     .split("\n")
     .map((line) => line.trim());
@@ -92,7 +92,7 @@ export function errorLine(error) {
  * @param {Api.Alert} alert
  */
 export const alertLine = ({ kind, error }) =>
-  kind === "STANDARD_ERROR" ? error.replaceAll("\n", " · ") : errorLine(error);
+  kind === "STANDARD_ERROR" ? error.replaceAll("\n", " · ") : errorLine({ error });
 
 /**
  * Returns the message of a group's newest failure, without its class.
@@ -100,7 +100,7 @@ export const alertLine = ({ kind, error }) =>
  */
 export function latestMessage({ error_class, example, pattern, message }) {
   if (message) return message;
-  const [line, prefix] = [errorLine(example?.error ?? ""), `${className(error_class)}: `];
+  const [line, prefix] = [errorLine(example ?? { error: "" }), `${className(error_class)}: `];
   return (line.startsWith(prefix) ? line.slice(prefix.length) : line) || pattern;
 }
 

@@ -27,6 +27,7 @@ const LOOKS = {
   BEHIND: ["warn", "clock"],
   RETRYING: ["warn", "retry"],
   PAUSED: ["warn", "pause"],
+  PARTLY_DONE: ["warn", "warning"],
   THROTTLED: ["warn", "clock"],
   DRAINING: ["warn", "pause"],
   UNPROTECTED: ["warn", "warning"],
