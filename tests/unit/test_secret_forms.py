@@ -49,6 +49,7 @@ HARMLESS = [
     "PGPASSFILE=/etc/pgpass PASSWORD_FILE=/run/a1b2c3 USE_TOKEN=true PWD=/srv/app1 API_KEY=$KEY max_tokens=4096",
     "KeyError: 'user1234', idempotency_key=9f8e7d6c5b4a",
     "mysql --port 3306; mkdir -p /a; curl -s http://h:8080/a",
+    "give a password=word pair",
     "Unexpected token '<'; 12 passed",
 ]
 

@@ -120,7 +120,7 @@ _FORMS = (
         _NAME_PARTS,
         # Quotes, then a variable, and last what may also be prose or code: "token: expired", "f(password=word)".
         rf"""{_NAME}(?:(?:\\{{0,4}}+["'] ?[:=]| ?=) ?{_QUOTED}"""
-        rf"|(?<!oken)={_NO_SECRET}(?![\w.]{{1,60}}+[,()\[])({_BARE}++)"
+        rf"|(?<!oken)(?!(?<=[a-z])=[a-z]{{1,5}}+(?!\S))={_NO_SECRET}(?![\w.]{{1,60}}+[,()\[])({_BARE}++)"
         rf"""|{_COLON}(?:\\{{0,4}}+["'])?{_RANDOM})""",
     ),
     (("_key",), rf"""_KEY{_COLON}(?:\\{{0,4}}+["'])?{_RANDOM}"""),
