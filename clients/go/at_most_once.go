@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"google.golang.org/protobuf/types/known/durationpb"
-
 	pb "raftsched/raftschedv1"
 )
 
@@ -53,7 +51,7 @@ func (s *session) requestClaim(ctx context.Context, l *lease) error {
 	if l.hasTasksAtMostOnce() {
 		// The cluster would lease this attempt again, so the next worker must find a record of its start.
 		request.Key, request.RecordsStart = fmt.Sprintf("%d/attempt/%d", l.ID, l.Attempt), true
-		request.Keep = durationpb.New(keepStartRecord)
+		request.Keep = durationOf(keepStartRecord)
 	}
 	for pause := firstPause; ; pause = backOff(ctx, pause) {
 		callCtx, cancel := context.WithTimeout(ctx, claimTimeout)

@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/protobuf/types/known/durationpb"
-
 	pb "raftsched/raftschedv1"
 )
 
@@ -157,7 +155,7 @@ func Dedup[T any](ctx context.Context, e *Execution, key Key, work func() (T, er
 		}
 	}
 	if key.Keep != 0 {
-		request.Keep = durationpb.New(key.Keep)
+		request.Keep = durationOf(key.Keep)
 	}
 	keys, name := pb.NewDedupServiceClient(e.client), request.Key
 	request.Namespace, request.Token, request.ExecutionId = e.Namespace, e.Token, e.ID

@@ -48,7 +48,9 @@ func Permanent(err error) error {
 // Like [Permanent] and [WithClass], it returns nil for a nil error, so RetryAfter(send(), delay) succeeds if send does.
 // To run again although nothing has failed, return [Snooze].
 func RetryAfter(err error, delay time.Duration) error {
-	return annotate(err, func(failure *pb.Failure) { failure.RetryAfterMs = max(min(delay, longestDelay).Milliseconds(), 1) })
+	return annotate(err, func(failure *pb.Failure) {
+		failure.RetryAfterMs = max(roundedUp(min(delay, longestDelay)).Milliseconds(), 1)
+	})
 }
 
 // Snooze returns an error that makes the execution run again after the delay, without using an attempt.

@@ -6,8 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/protobuf/types/known/durationpb"
-
 	pb "raftsched/raftschedv1"
 )
 
@@ -101,7 +99,7 @@ func (p *longPolls) call(client *Client, waiters []*resultWaiter, isShort bool) 
 			request.ExecutionIds = append(request.ExecutionIds, waiter.execution)
 		}
 	}
-	request.Timeout = durationpb.New(timeout.Truncate(time.Millisecond))
+	request.Timeout = durationOf(timeout)
 	ctx, cancel := context.WithTimeout(context.Background(), timeout+firstAttemptTimeout)
 	defer cancel()
 	response, err := pb.NewExecutionServiceClient(client).WaitForResults(ctx, request)

@@ -26,7 +26,7 @@ func At(when time.Time) Option {
 
 // After runs the job once, after this delay by the cluster's clock.
 func After(delay time.Duration) Option {
-	return func(r *pb.CreateJobRequest) { r.Job.Schedule = &pb.Job_Delay{Delay: durationpb.New(delay)} }
+	return func(r *pb.CreateJobRequest) { r.Job.Schedule = &pb.Job_Delay{Delay: durationOf(delay)} }
 }
 
 // Cron runs the job at the ticks of a cron expression, in an IANA time zone. The zone "" is UTC.
@@ -69,13 +69,13 @@ const zeroAttempts = math.MaxUint32
 func Retry(attempts uint32, backoff time.Duration) Option {
 	return func(r *pb.CreateJobRequest) {
 		policy := retryPolicy(r)
-		policy.MaxAttempts, policy.InitialBackoff = cmp.Or(attempts, zeroAttempts), durationpb.New(backoff)
+		policy.MaxAttempts, policy.InitialBackoff = cmp.Or(attempts, zeroAttempts), durationOf(backoff)
 	}
 }
 
 // RunTimeout fails any attempt that takes longer than the timeout.
 func RunTimeout(timeout time.Duration) Option {
-	return func(r *pb.CreateJobRequest) { r.Job.RunTimeout = durationpb.New(timeout) }
+	return func(r *pb.CreateJobRequest) { r.Job.RunTimeout = durationOf(timeout) }
 }
 
 // AtMostOnce lets no attempt start twice, for work that is not idempotent. Such a run continues through an outage, and
@@ -86,7 +86,7 @@ func AtMostOnce() Option { return func(r *pb.CreateJobRequest) { r.Job.AtMostOnc
 // AtMostOnceGrace sets how long a run with [AtMostOnce] continues without contact between its worker and the cluster,
 // from 1 s to 7 days. Default: 1 hour.
 func AtMostOnceGrace(grace time.Duration) Option {
-	return func(r *pb.CreateJobRequest) { r.Job.AtMostOnceGrace = durationpb.New(grace) }
+	return func(r *pb.CreateJobRequest) { r.Job.AtMostOnceGrace = durationOf(grace) }
 }
 
 // FIFO starts the job in due order with the other such jobs of its queue, priority and tenant, instead of sharing slot
@@ -138,7 +138,7 @@ func IfRunning(policy pb.IfRunning) Option {
 
 // MaxDelay makes a job with a [JobKey] due at most this long after its creation, however often its time is replaced.
 func MaxDelay(delay time.Duration) Option {
-	return func(r *pb.CreateJobRequest) { r.Job.MaxDelay = durationpb.New(delay) }
+	return func(r *pb.CreateJobRequest) { r.Job.MaxDelay = durationOf(delay) }
 }
 
 // Label adds a label, by which filters can find the job.
@@ -153,12 +153,12 @@ func Label(key, value string) Option {
 
 // Jitter delays each occurrence by a part of this duration, to spread the jobs that share a schedule.
 func Jitter(jitter time.Duration) Option {
-	return func(r *pb.CreateJobRequest) { r.Job.Jitter = durationpb.New(jitter) }
+	return func(r *pb.CreateJobRequest) { r.Job.Jitter = durationOf(jitter) }
 }
 
 // StartDeadline skips an occurrence that no worker has taken this long after its scheduled time.
 func StartDeadline(deadline time.Duration) Option {
-	return func(r *pb.CreateJobRequest) { r.Job.StartDeadline = durationpb.New(deadline) }
+	return func(r *pb.CreateJobRequest) { r.Job.StartDeadline = durationOf(deadline) }
 }
 
 // Overlap decides what happens to an occurrence while the previous one is unfinished.
@@ -178,7 +178,7 @@ func MaxRuns(runs uint32) Option {
 
 // MaxBackoff bounds the delay between two attempts.
 func MaxBackoff(delay time.Duration) Option {
-	return func(r *pb.CreateJobRequest) { retryPolicy(r).MaxBackoff = durationpb.New(delay) }
+	return func(r *pb.CreateJobRequest) { retryPolicy(r).MaxBackoff = durationOf(delay) }
 }
 
 // NonRetryable lists the classes of errors that are not retried; see [WithClass].

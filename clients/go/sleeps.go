@@ -6,8 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/types/known/durationpb"
-
 	pb "raftsched/raftschedv1"
 )
 
@@ -38,7 +36,7 @@ func (e *Execution) Sleep(ctx context.Context, duration time.Duration, options .
 	if duration > year {
 		return Permanent(invalid("duration", "is %s, and a sleep may last at most a year", duration))
 	}
-	return e.sleep(ctx, duration, &pb.Sleep{Duration: sleepTimeout(duration)}, options)
+	return e.sleep(ctx, duration, &pb.Sleep{Duration: durationOf(max(duration, 0))}, options)
 }
 
 // SleepUntil is like [Execution.Sleep], and ends at a time by the worker's clock. Later runs keep the first run's time.
@@ -114,10 +112,5 @@ func describeSleep(sleep *pb.Sleep) string {
 }
 
 func (e *Execution) sleepRequest(signal string, duration time.Duration) *pb.CheckWaitRequest {
-	return &pb.CheckWaitRequest{ExecutionId: e.ID, Token: e.Token, Signal: signal, Timeout: sleepTimeout(duration)}
-}
-
-// sleepTimeout rounds up, because the cluster counts in milliseconds, and a sleep must not end early.
-func sleepTimeout(duration time.Duration) *durationpb.Duration {
-	return durationpb.New((max(duration, 0) + time.Millisecond - 1).Truncate(time.Millisecond))
+	return &pb.CheckWaitRequest{ExecutionId: e.ID, Token: e.Token, Signal: signal, Timeout: durationOf(max(duration, 0))}
 }

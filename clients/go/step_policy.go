@@ -10,7 +10,6 @@ import (
 	"unicode"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	pb "raftsched/raftschedv1"
 )
@@ -62,7 +61,7 @@ func withDefault(given *pb.RetryPolicy) *pb.RetryPolicy {
 		return given
 	}
 	policy.MaxAttempts, policy.Multiplier, policy.Jitter = 10, 4, 0.25
-	policy.InitialBackoff, policy.MaxBackoff = durationpb.New(2*time.Second), durationpb.New(10*time.Minute)
+	policy.InitialBackoff, policy.MaxBackoff = durationOf(2*time.Second), durationOf(10*time.Minute)
 	return policy
 }
 
@@ -118,5 +117,5 @@ func (p *stepPolicy) backoff(failedTries uint32) time.Duration {
 		growth = min(math.Pow(p.Multiplier, float64(failedTries-1)), math.MaxFloat64)
 	}
 	full := min(float64(p.initialBackoff)*growth, float64(p.maxBackoff))
-	return time.Duration(full * (1 - p.Jitter*rand.Float64()))
+	return roundedUp(time.Duration(full * (1 - p.Jitter*rand.Float64())))
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	pb "raftsched/raftschedv1"
 )
@@ -28,7 +27,7 @@ type WaitOption func(*pb.CheckWaitRequest)
 // WaitTimeout ends a wait with [ErrWaitTimeout], this long after the first run reached it.
 // Later runs get the same error, so a timeout of zero cannot be used to poll.
 func WaitTimeout(timeout time.Duration) WaitOption {
-	return func(r *pb.CheckWaitRequest) { r.Timeout = durationpb.New(max(timeout, 0)) }
+	return func(r *pb.CheckWaitRequest) { r.Timeout = durationOf(max(timeout, 0)) }
 }
 
 // FailFast ends a wait for children as soon as one has failed. The others continue; see [Children.Cancel].

@@ -42,8 +42,10 @@ PATCH = block("patch", step("new"), name="change", otherwise=[step("old")])
 @rule("J1", "J3", "J5", "J8", "J9", "J10", "J14", "J16")
 @each_batch
 async def test_generated_flows_lose_and_double_no_work(interpreter: list[str], node: str, seeds: range) -> None:
-    if report := (await run_on_node(interpreter, node, seeds)).report():
+    batch = await run_on_node(interpreter, node, seeds)
+    if report := batch.report():
         pytest.fail(report)
+    assert any(trial.accidents["lost pause"] for trial in batch.trials)
 
 
 @pytest.mark.suite("sdks")

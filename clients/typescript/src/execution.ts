@@ -2,10 +2,8 @@
 
 import { format, types } from "node:util";
 import { create } from "@bufbuild/protobuf";
-import { durationFromMs } from "@bufbuild/protobuf/wkt";
 import { status } from "@grpc/grpc-js";
 import { type Client, type NewJob, optionsOf } from "./client.js";
-import { checkedMs } from "./config.js";
 import { invalid, RaftschedError } from "./errors.js";
 import { KeyBusy } from "./failures.js";
 import type { Children, Items } from "./flow/children.js";
@@ -21,6 +19,7 @@ import {
   type UpstreamExecution,
   UpstreamState,
 } from "./gen/raftsched/v1/worker_pb.js";
+import { duration } from "./job-options.js";
 import { mask } from "./masking.js";
 import { checkOptions, checkType, type Shape } from "./options.js";
 import { withAuthor } from "./schedules.js";
@@ -214,7 +213,7 @@ export class Execution {
   async dedup<T>(decode: Decoder<T>, work: () => T | Promise<T>, options: Key = {}): Promise<T> {
     checkOptions(options, { key: "a string", keepMs: "a number" });
     const { key, keepMs } = options;
-    const keep = keepMs === undefined ? undefined : durationFromMs(Math.round(checkedMs("keepMs", keepMs)));
+    const keep = duration("keepMs", keepMs);
     const owned = { namespace: this.job.namespace, key: key || this.idempotencyKey, token: this.token };
     const request = { ...owned, keep, executionId: this.id };
     await Execution.admitSend(this);

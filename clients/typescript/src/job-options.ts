@@ -119,7 +119,11 @@ function scheduleOf({ schedule, runAt, delayMs, cron, timeZone, everyMs, start }
     if (!from) throw invalid("start", "an interval with a time zone needs its first day and time");
     return { case: "cron", value: { expression: `@every ${everyMs / DAY_MS}d`, timeZone, start: from } };
   }
-  if (everyMs !== undefined) return { case: "interval", value: { every: duration("everyMs", everyMs), start: from } };
+  if (everyMs !== undefined) {
+    // The nearest interval drifts least.
+    const every = durationFromMs(Math.round(checkedMs("everyMs", everyMs)));
+    return { case: "interval", value: { every, start: from } };
+  }
   if (from) throw invalid("start", "needs cron or everyMs");
   if (delayMs !== undefined) return { case: "delay", value: duration("delayMs", delayMs) ?? {} };
   return runAt === undefined ? schedule : { case: "runAt", value: timestamp("runAt", runAt) };
@@ -130,8 +134,10 @@ function timestamp(field: string, date: Date) {
   return timestampFromDate(date);
 }
 
+/** Rounds up, because a node refuses fractions of a millisecond, and nothing may end early. */
 export function duration(field: string, ms: number | undefined) {
-  return ms === undefined ? undefined : durationFromMs(Math.round(checkedMs(field, ms)));
+  // Less than a microsecond is an error of floating-point arithmetic, as in 1.1 * 3_000.
+  return ms === undefined ? undefined : durationFromMs(Math.ceil(Math.round(checkedMs(field, ms) * 1_000) / 1_000));
 }
 
 export function encodePayload(payload: unknown, reader?: Decoder<unknown>) {

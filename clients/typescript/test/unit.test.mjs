@@ -16,6 +16,7 @@ import { ResultEncoding } from "raftsched/v1/execution";
 import { LeaseBatchSchema, WorkerMessageSchema } from "raftsched/v1/worker";
 import { Dialer } from "../dist/cjs/config.js";
 import { failureOf } from "../dist/cjs/failures.js";
+import { duration } from "../dist/cjs/job-options.js";
 import { Batch } from "../dist/cjs/session/batch.js";
 import { planCredit } from "../dist/cjs/session/credit.js";
 import { Leases } from "../dist/cjs/session/leases.js";
@@ -353,4 +354,9 @@ test("a payload with a key or a choice that a schema lacks waits for a newer wor
   for (const issue of [{ code: "invalid_type" }, { code: "invalid_union" }, { type: "number" }]) {
     assert.notEqual(await outcomeOf(issue), "raftsched.UnknownField");
   }
+});
+
+test("a duration is rounded up to milliseconds", () => {
+  const nanosOf = (ms) => duration("timeoutMs", ms).nanos;
+  assert.deepEqual([0, 0.25, 1.25, 2, 1.1 * 3_000].map(nanosOf), [0, 1e6, 2e6, 2e6, 300e6]);
 });

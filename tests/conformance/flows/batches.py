@@ -1,15 +1,22 @@
 """Runs the trials of many seeds together, on a real node or in the test kit."""
 
 import asyncio
+import contextlib
+import random
 import uuid
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
 from unittest import mock
 
 import pytest
 
-from raftsched.client import Client, JobState
+from raftsched.client import Client, JobState, RaftschedError
+from raftsched.client.flows.run import Run
 from raftsched.client.messages.task_payloads import known_tasks
+from raftsched.client.transport import stand_in
 from raftsched.testing import LocalCluster
+from raftsched.v1.child_pb2 import CheckWaitRequest
+from tests.conformance.flows.lossy_node import lossy_node
 from tests.conformance.flows.scripts import Question, drain, interpreting
 from tests.conformance.flows.trials import Trial
 from tests.conformance.programs import flows
@@ -38,6 +45,9 @@ class Batch:
     async def answer(self, question: Question) -> str:
         return await self._by_name[question.flow.partition("/")[0]].answer(question)
 
+    def loses(self, wait: CheckWaitRequest) -> bool:
+        return any(trial.loses(wait) for trial in self.trials)
+
     def report(self) -> str:
         return "\n".join(filter(None, (trial.report() for trial in self.trials)))
 
@@ -46,7 +56,7 @@ class Batch:
 
         async def is_quiet() -> bool:
             busy = [trial for trial in self.trials if trial.result is None and not trial.is_interrupted]
-            await asyncio.gather(*(trial.send_awaited_signals() for trial in busy))
+            await asyncio.gather(*(trial.end_waits() for trial in busy))
             return not busy
 
         try:
@@ -72,7 +82,10 @@ async def run_on_node(command: Sequence[str], node: str, seeds: range) -> Batch:
             deploying = asyncio.Event()
             for trial in batch.trials:
                 trial.interrupt_later(deploying.wait if ending else None)
-            async with interpreting(command, node, batch.queue, batch.answer) as worker:
+            async with (
+                lossy_node(node, batch.loses) as address,
+                interpreting(command, address, batch.queue, batch.answer) as worker,
+            ):
                 await batch.run_until_quiet()
                 if ending == "deploy":
                     deploying.set()
@@ -95,7 +108,7 @@ async def run_in_test_kit(seeds: range) -> Batch:
         await trial.start(batch.queue)
         for _ in range(_MOST_ROUNDS):
             await cluster.aadvance(1)
-            await trial.send_awaited_signals()
+            await trial.end_waits()
             if (await client.get(trial.job_id)).state in (JobState.SUCCEEDED, JobState.DEAD_LETTER):
                 await trial.collect()
             if trial.result is not None:
@@ -112,6 +125,33 @@ async def run_in_test_kit(seeds: range) -> Batch:
         async with Client() as client:
             batch = Batch(client, seeds)
             cluster.add_worker(flows.worker(batch.queue, ask))
-            for one in batch.trials:
-                await run(one)
+            with _real_clock(random.Random(seeds[0])), _losing_waits(batch):
+                for one in batch.trials:
+                    await run(one)
     return batch
+
+
+def _real_clock(rng: random.Random) -> contextlib.AbstractContextManager[object]:
+    """Gives the worker a clock that has fractions of a millisecond, and moves between any two readings."""
+    cluster, ahead_ms = stand_in.current, 0.0
+
+    def now_ms() -> float:
+        nonlocal ahead_ms
+        ahead_ms += rng.random()
+        return cluster.now_ms() + ahead_ms
+
+    return mock.patch.object(stand_in, "current", cluster._replace(now_ms=now_ms))
+
+
+@contextlib.contextmanager
+def _losing_waits(batch: Batch) -> Iterator[None]:
+    """Does in the test kit what `lossy_node` does for a real node."""
+    ask = Run.ask
+
+    async def lossy_ask(run: Run, calls: Any, request: Any) -> Any:
+        if isinstance(request, CheckWaitRequest) and batch.loses(request):
+            raise RaftschedError("the wait is lost")
+        return await ask(run, calls, request)
+
+    with mock.patch.object(Run, "ask", lossy_ask):
+        yield

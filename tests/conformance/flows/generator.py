@@ -9,9 +9,11 @@ import random
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from tests.conformance.flows.scripts import CANCEL, RESULTS, Action, ask, block, spawn, step, wait
+from tests.conformance.flows.scripts import CANCEL, RESULTS, Action, ask, block, sleep, spawn, step, wait
 
 _MAX_DEPTH = 2
+# A step's pause outlasts the test, which ends it as an operator would.
+_PAUSE_MS = 600_000
 
 
 @dataclass
@@ -23,6 +25,8 @@ class Place:
     answer: str = ""
     # For a step that fails: the flow that handles the failure, and the stage at which that flow gets it.
     handled_by: "tuple[Flow, int] | None" = None
+    # For a step whose first try fails, and is followed by a long pause.
+    pauses: bool = False
     # The remaining fields are for a point. After a failed step or wait, a snooze here may be refused (J11).
     follows_failure: bool = False
     is_before_wait: bool = False
@@ -85,7 +89,9 @@ class _Writer:
     def write_root(self) -> None:
         flow = self.flow
         flow.script = [self._point(ends_after="withdrawn"), *self._parts(self._rng.randint(3, 5))]
-        if self._rng.random() < 0.2:
+        ends_early = self._rng.random() < 0.2
+        flow.script += self._timed_calls()
+        if ends_early:
             flow.script += [*self._wait(wait("withdrawn"), awaited_signal="withdrawn"), step("wrong")]
             flow.notes = ["ended early"]
         flow.script.append(self._point())
@@ -155,6 +161,14 @@ class _Writer:
     def _success(self) -> list[Action]:
         return [self._next_stage(), self._step()]
 
+    def _timed_calls(self) -> list[Action]:
+        """Like the durations that programs compute from a clock, these are no whole milliseconds."""
+        actions = [self._next_stage(), self._step() | {"tries": 20, "ms": _PAUSE_MS + self._rng.random()}]
+        self.flow.places[actions[-1]["id"]].pauses = True
+        for until in (False, True):
+            actions += self._wait(sleep(self._rng.uniform(1, 20), until=until))
+        return actions + self._timeout()
+
     def _decline(self) -> list[Action]:
         return [self._next_stage(), block("try", self._step("declined"), step("wrong"), otherwise=self._fallback())]
 
@@ -192,7 +206,7 @@ class _Writer:
         return actions
 
     def _timeout(self) -> list[Action]:
-        actions = self._wait(wait(*(names := self._signals()), ms=1))
+        actions = self._wait(wait(*(names := self._signals()), ms=1.25))
         self.flow.late_signals[names[-1]] = self._stage
         self.flow.notes.append("timeout")
         return [block("try", *actions, step("wrong"), otherwise=self._fallback())]
@@ -216,6 +230,6 @@ class _Writer:
         stuck, fails = self._child().flow, self._rng.random() < 0.5
         stuck.script = [wait("never")]
         actions = self._spawn(stuck, self._bad_child()) if fails else self._spawn(stuck)
-        actions += self._wait(wait(fast=True) if fails else wait(ms=1))
+        actions += self._wait(wait(fast=True) if fails else wait(ms=0.25))
         self.flow.notes.append("child failed" if fails else "timeout")
         return [block("try", *actions, RESULTS, otherwise=[self._next_stage(), CANCEL, *self._fallback()])]

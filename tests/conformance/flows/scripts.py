@@ -23,11 +23,11 @@ def step(name: str, question: str = "") -> Action:
     return {"do": "step", "name": name, "id": question or name}
 
 
-def retried(name: str, tries: int, ms: int = 0) -> Action:
+def retried(name: str, tries: int, ms: float = 0) -> Action:
     return step(name) | {"tries": tries, "ms": ms}
 
 
-def sleep(ms: int, *, until: bool = False, name: str = "") -> Action:
+def sleep(ms: float, *, until: bool = False, name: str = "") -> Action:
     return {"do": "sleep", "ms": ms, "until": until, "name": name}
 
 
@@ -47,7 +47,7 @@ def continue_as(flow: str, handler: str = HANDLER) -> Action:
     return {"do": "continue", "name": handler, "id": flow}
 
 
-def wait(*signals: str, **options: int) -> Action:
+def wait(*signals: str, **options: float) -> Action:
     return {"do": "wait", **({"names": signals} if signals else {}), **options}
 
 

@@ -9,14 +9,17 @@ import json
 import random
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from raftsched.client import Client, JobFailed
+from raftsched.v1.child_pb2 import CheckWaitRequest
 from tests.conformance.flows.generator import Flow, Place, generate, unpatched
 from tests.conformance.flows.scripts import Question, start_flow
+from tests.conformance.programs.flows import POLICY
 
 # In one stage of one flow.
 _MOST_ACCIDENTS = 2
+_PAUSE_SIGNAL = "raftsched.sleep/"
 
 
 @dataclass
@@ -56,6 +59,9 @@ class Trial:
         self._progress = {name: _Progress() for name in self._flows}
         self._place_count = sum(len(flow.places) for flow in self._flows.values())
         self._awaited: dict[tuple[str, str], Question] = {}
+        # The root's step whose failed try is followed by a long pause, until that pause has been ended.
+        self._pausing: Question | None = None
+        self._has_paused = False
         self._replays = 0
         # The number of further questions until `_interrupt` is called.
         self._countdown = 0
@@ -63,7 +69,7 @@ class Trial:
         self._history: list[str] = []
 
     async def start(self, queue: str) -> None:
-        self.job_id = await start_flow(self._client, self.name, queue)
+        self.job_id = await start_flow(self._client, self.name, queue, replace(POLICY, initial_backoff=0.001))
 
     def interrupt_later(self, interrupt: Callable[[], Awaitable[object]] | None) -> None:
         """Awaits any `interrupt` at a random later question. That run then continues once its worker is draining."""
@@ -77,6 +83,15 @@ class Trial:
             progress.killed |= progress.in_progress
             progress.is_disturbed = True
 
+    def loses(self, wait: CheckWaitRequest) -> bool:
+        """Whether the wait must not reach the node. The next run then computes the rest of the pause from its clock."""
+        is_pause = self._pausing and wait.execution_id == self._pausing.execution_id and _PAUSE_SIGNAL in wait.signal
+        if not (is_pause and self.is_disturbed) or self.accidents["lost pause"]:
+            return False
+        self.accidents["lost pause"] += 1
+        self._history.append("the pause is lost")
+        return True
+
     async def answer(self, question: Question) -> str:
         flow, progress = self._flows[question.flow], self._progress[question.flow]
         if question.id == "script":
@@ -87,6 +102,8 @@ class Trial:
         progress.in_progress = progress.in_progress | {question.id} if place.is_step else set()
         if place.is_step:
             progress.keys[question.id].add(question.key)
+        if place.pauses:
+            self._pausing = None
         if self.has_old_code:
             progress.asked_by_old_code.add(question.id)
         answer = self._accident(flow, place) or self._planned_answer(question, place)
@@ -104,7 +121,13 @@ class Trial:
             return f"drain {answer}"
         return answer
 
-    async def send_awaited_signals(self) -> None:
+    async def end_waits(self) -> None:
+        """Ends the long pause, and sends the signals for which flows are waiting."""
+        if self._pausing is not None:
+            waiting = (await self._client.get_execution(self._pausing.execution_id)).waiting
+            if waiting and waiting.signal.startswith(_PAUSE_SIGNAL):
+                self._pausing = None
+                await self._client.retry(self.job_id)
         for (flow, name), question in [*self._awaited.items()]:
             waiting = (await self._client.get_execution(question.execution_id)).waiting
             if waiting and name in (waiting.signal, *waiting.other_signals):
@@ -164,6 +187,9 @@ class Trial:
         progress = self._progress[question.flow]
         if not place.is_step:
             return "end" if place.ends_after in progress.signals else ""
+        if place.pauses and not self._has_paused:
+            self._pausing, self._has_paused = question, True
+            return "declined"
         if place.handled_by:
             flow, stage = place.handled_by
             if self._progress[flow.name].stage <= stage:

@@ -33,12 +33,13 @@ type action struct {
 	Do, Name, ID            string
 	Names                   []string
 	Body, Otherwise         []action
-	Ms, Tries               int
+	Ms                      float64
+	Tries                   int
 	Fast, Allow, Any, Until bool
 	Heeds                   bool
 }
 
-func (a action) duration() time.Duration { return time.Duration(a.Ms) * time.Millisecond }
+func (a action) duration() time.Duration { return time.Duration(a.Ms * float64(time.Millisecond)) }
 
 // A run is one run of a script, or one of its parallel branches.
 type run struct {

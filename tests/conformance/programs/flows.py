@@ -72,6 +72,7 @@ HANDLER = "scripted"
 POLICY = RetryPolicy(
     max_attempts=20, non_retryable_errors=("app.Declined", "__main__.Declined", f"{__name__}.Declined")
 )
+_MS = timedelta(milliseconds=1)
 Ask = Callable[[str], Awaitable[str]]
 
 
@@ -129,7 +130,7 @@ class Run:
             case "ask":
                 self._note(await self.answer(action["id"]))
             case "step" if "tries" in action:
-                policy = RetryPolicy(max_attempts=action["tries"], initial_backoff=action["ms"] / 1000)
+                policy = RetryPolicy(max_attempts=action["tries"], initial_backoff=action["ms"] * _MS)
                 self._note(await context.with_retry(policy).astep(name, self._work, body, action["id"]))
             case "cleanup":
                 delay = {"delay": action["ms"] / 1000} if action["ms"] else {}
@@ -182,9 +183,9 @@ class Run:
     async def _sleep(self, action: dict) -> None:
         options = {"name": action["name"]} if action["name"] else {}
         if action["until"]:
-            await self._context.asleep_until(datetime.now(UTC) + timedelta(milliseconds=action["ms"]), **options)
+            await self._context.asleep_until(datetime.now(UTC) + action["ms"] * _MS, **options)
         else:
-            await self._context.asleep(action["ms"] / 1000, **options)
+            await self._context.asleep(action["ms"] * _MS, **options)
 
     async def _undo(self, body: list[dict], otherwise: list[dict]) -> None:
         (outcome,) = await asyncio.gather(self.run(body), return_exceptions=True)
@@ -193,7 +194,7 @@ class Run:
             raise outcome
 
     async def _wait(self, action: dict) -> str | None:
-        names, options = action.get("names", [None]), {"timeout": action["ms"] / 1000 if "ms" in action else None}
+        names, options = action.get("names", [None]), {"timeout": action["ms"] * _MS if "ms" in action else None}
         if len(names) > 1:
             return "=".join(await self._context.await_any(*names, **options))
         if action.get("allow"):

@@ -9,8 +9,10 @@ from tests.sim.mutants import tree_mutants
 @pytest.mark.suite("long")
 @each_batch
 async def test_generated_flows_lose_and_double_no_work(seeds: range) -> None:
-    if report := (await run_in_test_kit(seeds)).report():
+    batch = await run_in_test_kit(seeds)
+    if report := batch.report():
         pytest.fail(report)
+    assert any(trial.accidents["lost pause"] for trial in batch.trials)
 
 
 @pytest.mark.suite("long")

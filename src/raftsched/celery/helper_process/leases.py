@@ -261,7 +261,7 @@ class Leases:
             if outcome.retry_job:
                 # The value stays empty. A next lease would take any other as a fresh key, and start the task again.
                 context.progress("", message=retry_message(outcome.retry_job))
-            delay_ms = round(min(max(1, outcome.delay_s * 1000), BACKOFF_MAX_MS))
+            delay_ms = math.ceil(min(max(1, outcome.delay_s * 1000), BACKOFF_MAX_MS))
             raise ReportedFailure(Report(text, True, outcome.classes, retry_after_ms=delay_ms, cancels=True))
         if outcome.end is End.SUCCEEDED:
             return text or None

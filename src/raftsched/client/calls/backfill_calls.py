@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 from functools import partial
 
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.messages.fields import assign, build, set_duration, set_time
+from raftsched.client.messages.fields import assign, build, set_interval, set_time
 from raftsched.client.messages.names import change_job, id_of, pages_with_predecessors
 from raftsched.client.types.backfills import Backfill, BackfillPreview, backfill_value
 from raftsched.v1 import backfill_pb2
@@ -49,7 +49,7 @@ class BackfillCalls(ClientPart):
         set_time(request.backfill.start, start, "start")
         set_time(request.backfill.end, end, "end")
         if interval is not None:
-            set_duration(request.backfill.interval, interval, "interval")
+            set_interval(request.backfill.interval, interval, "interval")
         assign(request.backfill, "priority", priority)
         send = partial(self._mutate, lambda stubs: stubs.backfills.CreateBackfill)
         return backfill_value((await change_job(self, job_id, send, request, "backfill.job_id")).backfill)

@@ -12,7 +12,7 @@ from raftsched.client.errors import InvalidField
 from raftsched.client.flows import timeouts
 from raftsched.client.flows.journal import SLEEP_SIGNAL, WAIT, Identity
 from raftsched.client.flows.run import Run, check_name
-from raftsched.client.messages.fields import as_duration, require
+from raftsched.client.messages.fields import as_duration, require, set_duration
 from raftsched.client.transport import stand_in
 from raftsched.v1 import child_pb2
 
@@ -46,7 +46,7 @@ def length_until(end: datetime) -> timedelta:
     require(end, datetime, "time")
     if end.utcoffset() is None:
         raise InvalidField("needs a time zone, such as tzinfo=UTC", field="time")
-    return length_of(round(end.timestamp() - now_s(), 3), "time")
+    return length_of(end.timestamp() - now_s(), "time")
 
 
 def pause_after(failed: Identity) -> Identity:
@@ -69,7 +69,7 @@ class Sleeps:
             check_name(name)
             sleep.name = name
         if not is_until:
-            sleep.duration.FromMilliseconds(length // timedelta(milliseconds=1))
+            set_duration(sleep.duration, length, "duration")
         await run.admit(calls)
         await run.order.catch_up(calls)
         with run.operation("wait"):
@@ -120,7 +120,7 @@ async def _is_over(run: Run, call: Identity, length: timedelta, ask: _Ask, sleep
     request = child_pb2.CheckWaitRequest(
         **run.lease, signal=call.signals[0], repeat=call.repeat, strict=True, sleep=sleep
     )
-    request.timeout.FromTimedelta(length)
+    set_duration(request.timeout, length, "timeout")
     response = await ask(request)
     run.recorded(call)
     return response.outcome != child_pb2.WAIT_OUTCOME_SUSPEND

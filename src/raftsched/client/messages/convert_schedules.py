@@ -18,6 +18,7 @@ from raftsched.client.messages.fields import (
     member_name,
     require,
     set_duration,
+    set_interval,
     set_time,
     time_value,
 )
@@ -64,7 +65,7 @@ def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> 
         _set_upstreams(job.dependencies, spec.depends_on)
         set_rule(job.dependencies, spec.rule)
     elif spec.every is not None:
-        set_duration(job.interval.every, spec.every, "every")
+        set_interval(job.interval.every, spec.every, "every")
     elif is_needed or given:
         set_one_off(job, spec)
     for bound in bounds:

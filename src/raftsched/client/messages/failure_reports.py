@@ -195,12 +195,12 @@ def _imported_class(name: str) -> type[BaseException] | None:
 
 
 def _ms(delay: timedelta | float) -> int:
-    """Returns the delay in milliseconds. The result is at least 1, because 0 would select the retry policy's backoff.
+    """Returns the delay in milliseconds, rounded up. It is at least 1, because 0 selects the retry policy's backoff.
 
     The delay is validated again, because a subclass of RetryAfter or Snooze may have set it without the constructor's
     check.
     """
-    return max(1, round(checked_delay(delay) / timedelta(milliseconds=1)))
+    return max(1, -(-checked_delay(delay) // timedelta(milliseconds=1)))
 
 
 def describe(error: BaseException) -> str:

@@ -184,8 +184,11 @@ def set_time(message: Timestamp, value: object, field: str) -> None:
 
 
 def set_duration(message: Duration, value: timedelta | float, field: str) -> None:
-    """Sets a Duration from a timedelta or a number of seconds. Raises InvalidField."""
-    if not isinstance(value, timedelta):
+    """Sets a Duration from a timedelta or a number of seconds. Raises InvalidField.
+
+    It rounds up to milliseconds, because a node refuses fractions of one, and nothing may end early.
+    """
+    if not isinstance(value, timedelta) or (value.microseconds % 1000 and 0 <= value.days < _MAX_DURATION.days):
         value = as_duration(value, field)
     message.SetInParent()
     if value.days == 0:
@@ -194,6 +197,14 @@ def set_duration(message: Duration, value: timedelta | float, field: str) -> Non
         message.seconds, message.nanos = value.seconds, value.microseconds * 1000
     else:
         fill(lambda: message.FromTimedelta(value), field)
+
+
+def set_interval(message: Duration, value: timedelta | float, field: str) -> None:
+    """Like `set_duration`, but leaves a timedelta's fraction for the node to refuse: rounded ticks would drift."""
+    if isinstance(value, timedelta) and value.microseconds % 1000:
+        fill(lambda: message.FromTimedelta(value), field)
+    else:
+        set_duration(message, value, field)
 
 
 def as_duration(value: float | timedelta, field: str) -> timedelta:
