@@ -49,12 +49,12 @@ def test_a_group_with_different_errors(visitor: Visitor, shop: Shop, name: str) 
     keys = ["email", "email", "vat_id"]
     jobs = [shop.job(f"{name}-{at}", "orders.export", payload=key, max_attempts=1) for at, key in enumerate(keys)]
     runs = [shop.run_of(job, "DEAD_LETTER") for job in jobs]
-    visitor.open(shop.url, "failures?handler=orders.export")
+    visitor.open(shop.url, "failures?handler=orders.export&q=KeyError")
     for verb in ("Replay", "Discard"):
         visitor.main.get_by_role("article").get_by_text(verb, exact=True).click()
         visitor.sees("Found 3 dead letters", "Their errors differ", within=visitor.dialog)
         errors = visitor.dialog.get_by_role("list", name="Matches").get_by_role("listitem")
-        expect(errors).to_have_text([re.compile("'email'2 dead letters"), re.compile("'vat_id'1 dead letter")])
+        expect(errors).to_have_text(["KeyError: 'email'2 dead letters", "KeyError: 'vat_id'1 dead letter"])
         visitor.press("Close", visitor.dialog)
     result = CommandLine(shop.cluster.addresses[1]).run("dead-letter", "discard", "--like", runs[0], "--dry-run")
     assert "'vat_id'  (1 dead letter)" in result.stderr

@@ -34,7 +34,7 @@ VIEWS = {
     "queues": ["exports", "No worker"],
     "queues/exports": ["No worker serves this queue", "1 execution"],
     "queues/mail": ["Retrying", "Scheduled", "attempts failed since", "The latest mean"],
-    "workers": ["worker-1", "16 handlers"],
+    "workers": ["worker-1", "19 handlers"],
     "limits": ["1 of 1, full", "50/s"],
     "nodes": ["Leader", "Serving", "The state takes"],
     "changes?action=job.pause": ["weekly-digest", "Waiting for the new template"],

@@ -138,6 +138,8 @@ async function openBulkDialog(kind, { list, task, ...selection }) {
   // The user may have meant only one of the values, as with order_id=4711, which also matches 47110.
   const needsCount = () =>
     !!wanted?.text && counted.matches.size > 1 && kind !== "PAUSE_JOBS" && kind !== "RESUME_JOBS";
+  // With a searched text, the matches may differ in that text alone.
+  const errorsDiffer = () => !!executions?.failure_group && counted.matches.size > 1 && !needsCount();
   const body = () => [
     task && code(task),
     described(selection),
@@ -150,7 +152,7 @@ async function openBulkDialog(kind, { list, task, ...selection }) {
     ),
     progress(counted),
     effects()?.notices,
-    executions?.failure_group && counted.matches.size > 1 && notice("warn", "Their errors differ.", DIFFERENT_ERRORS),
+    errorsDiffer() && notice("warn", "Their errors differ.", DIFFERENT_ERRORS),
     counted.matches.size > 0 && examples(counted.matches, total(), noun),
     !counted.pending &&
       needsCount() &&

@@ -58,7 +58,8 @@ class Excerpts:
                     or self._of_name(phrase, packed_job)
                 )
         if self._has_group:
-            found.append(error_line(error))
+            line = error_line(error)
+            found = [*(excerpt for excerpt in found if excerpt.lower() not in line.lower()), line]
         return "; ".join(filter(None, found))
 
     def _of_name(self, phrase: Phrase, packed_job: bytes) -> str:
