@@ -40,6 +40,7 @@ from raftsched.client import (
 from raftsched.common.escapes import escape_controls
 from raftsched.model import sleeps
 from raftsched.model.error_patterns import cause_line
+from raftsched.model.failure_groups import main_line
 from raftsched.model.phrases import listed, rough_duration
 
 _COLUMNS = ("entry", "outcome", "timeline", "took")
@@ -209,7 +210,7 @@ def _details(entry: JournalEntry, *, is_live: bool) -> Iterator[str]:
     if entry.value is not None:
         yield _json(entry.value)
     if entry.error or entry.error_class:
-        line = cause_line(entry.error)
+        line = main_line(entry.error)
         yield line if entry.error_class.rpartition(".")[2] in line else f"{entry.error_class}: {line}"
 
 
