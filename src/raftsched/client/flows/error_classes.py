@@ -118,7 +118,7 @@ def _named_by(scope: _Scope) -> Iterator[_Scope]:
     yield from (scope._replace(code=one, is_running=False) for one in scope.code.co_consts if type(one) is CodeType)
     for text, *_ in expressions_in(scope.code):
         if text.isidentifier() and type(value := _value(text, scope)) is FunctionType:
-            function = inspect.unwrap(value, stop=lambda one: type(one.__wrapped__) is not FunctionType)
+            function = inspect.unwrap(value, stop=lambda one: type(vars(one)["__wrapped__"]) is not FunctionType)
             if is_applications(function.__globals__):
                 yield _Scope(function.__code__, function.__globals__, _closure_of(function), False)
 

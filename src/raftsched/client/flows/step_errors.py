@@ -19,10 +19,10 @@ from typing import Any
 from raftsched.client.flows import pydantic_errors
 from raftsched.client.flows.classes import loaded_class, name_of
 from raftsched.client.flows.error_classes import ErrorClasses
-from raftsched.client.flows.values import Shape, Shapes
 from raftsched.client.messages.failure_reports import class_names, truncate
 from raftsched.client.messages.results import to_compact_json
 from raftsched.client.outcomes import StepFailed
+from raftsched.client.tasks.shapes import Shape, Shapes
 from raftsched.common import masking
 from raftsched.v1.child_pb2 import StepError
 
