@@ -1,4 +1,4 @@
-"""Starts a temporary MySQL server for tests. Its settings are the defaults, except that it does not flush."""
+"""Starts a temporary MySQL or MariaDB server for tests. It has the default settings, but does not flush."""
 
 import contextlib
 import os
@@ -15,11 +15,14 @@ from tests.programs import require_program
 from tests.waiting import DEADLINE_S, until
 
 USER = "root"
-_INSTALLER = Path(__file__).parents[1] / ".ci/mysql"
+_INSTALLERS = Path(__file__).parents[1] / ".ci"
 
 
 class MySql:
     """A server that listens only on a Unix socket in `directory`."""
+
+    # The script that installs the server, and the program that it needs.
+    installer, needs, advice = "mysql", "micromamba", "get it from conda-forge"
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -49,9 +52,7 @@ class MySql:
         account = ["--user=root"] if os.geteuid() == 0 else []
         command = [program, "--no-defaults", *account, f"--datadir={self.directory / 'data'}"]
         command += [f"--log-error={self.directory / 'log.err'}", "--innodb-flush-method=nosync"]
-        done = subprocess.run([*command, "--initialize-insecure"], timeout=2 * DEADLINE_S, check=False)
-        assert done.returncode == 0, self._log()
-        command += [f"--socket={self._socket}", "--skip-networking", "--mysqlx=OFF"]
+        command += [*self._initialize(command), f"--socket={self._socket}", "--skip-networking"]
         with subprocess.Popen([*command, "--innodb-flush-log-at-trx-commit=0", "--sync-binlog=0"]) as server:
 
             def accepts_connections() -> bool:
@@ -65,16 +66,36 @@ class MySql:
             finally:
                 server.kill()
 
+    def _initialize(self, command: list[str]) -> list[str]:
+        """Creates the data directory, and returns further options for the server."""
+        done = subprocess.run([*command, "--initialize-insecure"], timeout=2 * DEADLINE_S, check=False)
+        assert done.returncode == 0, self._log()
+        return ["--mysqlx=OFF"]
+
     def _log(self) -> str:
         return (self.directory / "log.err").read_text(errors="replace")
 
 
+class MariaDb(MySql):
+    installer, needs, advice = "mariadb", "apt-get", "run this test on Debian"
+
+    def url(self, database: str) -> str:
+        return super().url(database).replace("mysql+", "mariadb+")
+
+    def _initialize(self, command: list[str]) -> list[str]:
+        # Without accounts, the server needs no system tables.
+        (self.directory / "data").mkdir()
+        (self.directory / "log.err").touch()
+        return [f"--basedir={Path(command[0]).parent / 'usr'}", "--skip-grant-tables"]
+
+
 @contextlib.contextmanager
-def running_mysql() -> Iterator[MySql]:
-    require_program("micromamba", advice="get it from conda-forge")
-    program = subprocess.run([_INSTALLER], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
+def running_mysql(kind: type[MySql] = MySql) -> Iterator[MySql]:
+    require_program(kind.needs, advice=kind.advice)
+    installer = _INSTALLERS / kind.installer
+    program = subprocess.run([installer], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
     # A socket's path must be short.
-    server = MySql(Path(tempfile.mkdtemp(prefix="raftsched-mysql-", dir="/tmp")))
+    server = kind(Path(tempfile.mkdtemp(prefix="raftsched-mysql-", dir="/tmp")))
     try:
         with server.running(program):
             yield server

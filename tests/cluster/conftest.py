@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.cluster.harness import Cluster
-from tests.mysql import MySql, running_mysql
+from tests.mysql import MariaDb, MySql, running_mysql
 from tests.postgres import Postgres, running_postgres
 
 ClusterFactory = Callable[..., Cluster]
@@ -78,9 +78,15 @@ def mysql() -> Iterator[MySql]:
         yield server
 
 
+@pytest.fixture(scope="session")
+def mariadb() -> Iterator[MySql]:
+    with running_mysql(MariaDb) as server:
+        yield server
+
+
 @pytest.fixture(params=["postgres", "mysql"])
 def database_server(request: pytest.FixtureRequest) -> Postgres | MySql:
-    """Each server that the outbox supports."""
+    """Each kind of server that the outbox supports. MariaDB has only the tests in which transactions overlap."""
     return request.getfixturevalue(request.param)
 
 

@@ -11,6 +11,7 @@ from tests.cluster.processes import ROOT
 from tests.mysql import MySql
 from tests.postgres import Postgres
 from tests.shop import MANAGE, SETTINGS
+from tests.unit.outbox.server_contract import LOCK_TESTS
 
 GENERATED = "tests.shop.checks.check_generated_transactions"
 EXAMPLES = "tests.shop.checks.check_transactions"
@@ -41,6 +42,12 @@ def test_the_outbox(database_server: Postgres | MySql) -> None:
     others = f"{CHECKS}outbox.StrandedRows", f"{CHECKS}named_schedules", f"{CHECKS}sending.ThroughTheOutbox"
     others += (f"{EXAMPLES}.OutboxAndAnotherDatabase", f"{EXAMPLES}.InATestCase")
     run_checks("tests.shop.checks.outbox_on_servers", *others, **two_databases(database_server))
+
+
+def test_the_outbox_on_mariadb(mariadb: MySql) -> None:
+    module = "tests.shop.checks.outbox_on_servers"
+    checks = (f"{module}.OnAServer.{name}" for name in LOCK_TESTS)
+    run_checks(*checks, f"{module}.TwoDatabases", **two_databases(mariadb))
 
 
 @pytest.mark.soak

@@ -10,7 +10,7 @@ import sqlalchemy as sql
 from tests.unit.outbox import signal_cases
 from tests.unit.outbox import sqlalchemy_cases as cases
 from tests.unit.outbox.contract import DIGEST
-from tests.unit.outbox.server_contract import ServerContract, mails
+from tests.unit.outbox.server_contract import LOCK_TESTS, ServerContract, mails
 
 
 @functools.cache
@@ -24,10 +24,12 @@ class OnServer:
     """pytest cannot parametrize a TestCase, so each server has subclasses."""
 
     vendor: str
+    # The server's fixture, if it is not the vendor's own.
+    fixture = ""
 
     @pytest.fixture(autouse=True)
     def _server(self, request):
-        self.server = request.getfixturevalue({"postgresql": "postgres", "mysql": "mysql"}[self.vendor])
+        self.server = request.getfixturevalue(self.fixture or {"postgresql": "postgres", "mysql": "mysql"}[self.vendor])
         self.numbers = itertools.count()
 
     def new_database(self):
@@ -91,6 +93,19 @@ class TestRelayOnPostgres(RelayOnServer, cases.RelayCases):
 
 class TestRelayOnMySql(RelayOnServer, cases.RelayCases):
     vendor = "mysql"
+
+
+class TestRelayOnMariaDb(RelayOnServer, cases.RelayCases):
+    vendor, fixture = "mysql", "mariadb"
+
+    def setUp(self):
+        super().setUp()
+        assert self.execute("SELECT @@innodb_snapshot_isolation") == [(1,)]
+
+
+for _name in dir(TestRelayOnMariaDb):
+    if _name.startswith("test_") and _name not in LOCK_TESTS:
+        setattr(TestRelayOnMariaDb, _name, None)
 
 
 class TestSignalsOnPostgres(OnServer, signal_cases.SignalCases):

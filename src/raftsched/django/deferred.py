@@ -17,7 +17,15 @@ from raftsched.client.tasks.delivery import Deliverable, deliver_together
 from raftsched.client.tasks.named_schedules import ScheduleBatch
 from raftsched.client.tasks.sending import Outgoing
 from raftsched.client.transport import request_ids
-from raftsched.django.outbox import ROWS_PER_STATEMENT, all_rows, committed_rows, delete_rows, due_at, insert_rows
+from raftsched.django.outbox import (
+    ROWS_PER_STATEMENT,
+    all_rows,
+    committed_rows,
+    delete_rows,
+    due_at,
+    insert_rows,
+    update_rows,
+)
 from raftsched.django.settings import settings
 from raftsched.django.transactions import Transaction
 
@@ -222,7 +230,7 @@ class Batch:
                 _write([send for send in for_outbox if not send.claim])
                 for is_of_sends in _conditions([send for send in for_outbox if send.claim]):
                     with committed_rows() as rows:
-                        rows.filter(is_of_sends).update(due_ms=due_at(0), claim=None, error=None)
+                        update_rows(rows.filter(is_of_sends), due_ms=due_at(0), claim=None, error=None)
             except Error as error:
                 self._failed += [(send.outgoing, error) for send in for_outbox]
 

@@ -20,6 +20,14 @@ from raftsched.outbox.table import TABLE_NAME, Claimed, SetAside, ids_that_fit
 ROWS_PER_STATEMENT = 400
 # MySQL drops the connection if a statement exceeds `max_allowed_packet`, and escaping can double a job's size.
 _INSERT_BYTES = 4 << 20
+# On MySQL, each row is claimed by a statement of its own. The ORM would take longer to build it than the server to run
+# it. _DUE_AT is `due_at`, and its parameters are the time and _OFFSETS.
+_DUE_AT = "%s + CASE " + "WHEN request_id LIKE BINARY %s THEN %s " * len(DUE_OFFSETS_MS) + "ELSE 0 END"
+_OFFSETS = [value for prefix, suffix, offset_ms in DUE_OFFSETS_MS for value in (f"{prefix}%{suffix}", offset_ms)]
+_CLAIM_ON_MYSQL = (
+    f"UPDATE {TABLE_NAME} SET claim = %s, due_ms = {_DUE_AT}, first_claimed_ms = COALESCE(first_claimed_ms, %s) "
+    f"WHERE id = %s AND due_ms <= {_DUE_AT}"
+)
 
 
 def relay(database: str | None = None) -> Relay:
@@ -74,6 +82,15 @@ def delete_rows(keys: Iterable[tuple[int, str]], database: str | None = None) ->
                 rows.filter(_is_among(ordered[start : start + ROWS_PER_STATEMENT])).delete()
 
 
+def update_rows(rows: QuerySet[OutboxRow], **values: object) -> None:
+    """Updates the rows of a query on `committed_rows`."""
+    if connections[rows.db].vendor not in mysql.NAMES:
+        rows.update(**values)
+        return
+    for row_id in rows.order_by("id").values_list("id", flat=True):
+        rows.filter(id=row_id).update(**values)
+
+
 def use_autocommit(database: str | None = None) -> None:
     """Turns autocommit on for this thread's connection to the outbox, if the database's settings turn it off."""
     connection = connections[database or settings().outbox_database]
@@ -121,9 +138,14 @@ class _Rows:
             return list(due.order_by("due_ms" if has_error else "id").values_list("id", Length("job"))[:limit])
 
     def claim(self, ids: Sequence[int], claim_id: str, now_ms: int, until_ms: int) -> Sequence[Claimed]:
-        first_ms = Coalesce("first_claimed_ms", Value(now_ms), output_field=BigIntegerField())
-        is_due = Q(id__in=ids, due_ms__lte=due_at(now_ms))
-        self._update(is_due, claim=claim_id, due_ms=due_at(until_ms), first_claimed_ms=first_ms)
+        if (connection := connections[self._database]).vendor in mysql.NAMES:
+            with committed_rows(self._database), connection.cursor() as cursor:
+                each = [(claim_id, until_ms, *_OFFSETS, now_ms, one, now_ms, *_OFFSETS) for one in sorted(ids)]
+                cursor.executemany(_CLAIM_ON_MYSQL, each)
+        else:
+            first_ms = Coalesce("first_claimed_ms", Value(now_ms), output_field=BigIntegerField())
+            is_due = Q(id__in=ids, due_ms__lte=due_at(now_ms))
+            self._update(is_due, claim=claim_id, due_ms=due_at(until_ms), first_claimed_ms=first_ms)
         with committed_rows(self._database) as rows:
             return _claimed(rows.filter(id__in=ids, claim=claim_id).order_by("id"))
 
@@ -190,4 +212,4 @@ class _Rows:
 
     def _update(self, condition: Q, **values: object) -> None:
         with committed_rows(self._database) as rows:
-            rows.filter(condition).update(**values)
+            update_rows(rows.filter(condition), **values)

@@ -10,7 +10,6 @@ import weakref
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from datetime import timedelta
-from operator import attrgetter
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raftsched.client.errors import InvalidField
@@ -212,6 +211,10 @@ def _in_connection(work: Callable[[sql.Connection], T], connection: sql.Connecti
         raise
 
 
+def _keys(rows: Sequence[Claimed]) -> dict[str, Sequence[int | str]]:
+    return {"id": [row.id for row in rows], "request_id": [row.request_id for row in rows]}
+
+
 class _OnLoop:
     """Lets other threads run transactions on the current event loop, to which the engine's connections belong."""
 
@@ -256,7 +259,7 @@ class _Rows:
         row = self._columns
         first_ms = sql.func.coalesce(row.first_claimed_ms, now_ms)
         claim = self._table.update().values(claim=claim_id, due_ms=self._due_at(until_ms), first_claimed_ms=first_ms)
-        self._write(claim.where(row.id.in_(ids), row.due_ms <= self._due_at(now_ms)))
+        self._write_rows(claim.where(row.due_ms <= self._due_at(now_ms)), id=ids)
         claimed = sql.select(*(row[name] for name in Claimed._fields)).where(row.id.in_(ids), row.claim == claim_id)
         return [Claimed(*found) for found in self._read(claimed.order_by(row.id))]
 
@@ -273,29 +276,21 @@ class _Rows:
         return [Claimed(*found) for found in self._read(rows.order_by(row.id).limit(len(fitting)))] if fitting else []
 
     def pin(self, row: Claimed, job: bytes) -> bytes | None:
-        is_row, stored = self._is_among([row]), self._columns.job
+        is_row, stored = self._is_row(row), self._columns.job
         self._write(self._table.update().where(is_row, sql.func.length(stored) == len(row.job)).values(job=job))
         return next((found for (found,) in self._read(sql.select(stored).where(is_row))), None)
 
     def delete(self, rows: Sequence[Claimed]) -> None:
-        def delete(connection: sql.Connection) -> None:
-            if connection.dialect.name in mysql.NAMES:
-                is_one = (self._columns[name] == sql.bindparam(name) for name in ("id", "request_id"))
-                each = [{"id": row.id, "request_id": row.request_id} for row in sorted(rows, key=attrgetter("id"))]
-                connection.execute(self._table.delete().where(*is_one), each)
-            else:
-                connection.execute(self._table.delete().where(self._is_among(rows)))
-
-        self._transact(delete)
+        self._write_rows(self._table.delete(), **_keys(rows))
 
     def set_aside(self, row: Claimed, error: str) -> None:
-        self._write(self._table.update().where(self._is_among([row])).values(due_ms=None, error=error))
+        self._write(self._table.update().where(self._is_row(row)).values(due_ms=None, error=error))
 
     def record_error(self, rows: Sequence[Claimed], error: str) -> None:
-        self._write(self._table.update().where(self._is_among(rows)).values(error=error))
+        self._write_rows(self._table.update().values(error=error), **_keys(rows))
 
     def hold(self, row: Claimed, error: str, until_ms: int) -> None:
-        waiting = self._table.update().where(self._is_among([row]), self._columns.due_ms.is_not(None))
+        waiting = self._table.update().where(self._is_row(row), self._columns.due_ms.is_not(None))
         self._write(waiting.values(error=error, due_ms=self._due_at(until_ms)))
 
     def count(self) -> tuple[int, int | None, int]:
@@ -335,9 +330,21 @@ class _Rows:
         )
         return sql.case(*offsets, else_=sql.literal(time_ms, sql.BigInteger()))
 
-    def _is_among(self, rows: Sequence[Claimed]) -> sql.ColumnElement[bool]:
-        ids, request_ids = [row.id for row in rows], [row.request_id for row in rows]
-        return self._columns.id.in_(ids) & self._columns.request_id.in_(request_ids)
+    def _is_row(self, row: Claimed) -> sql.ColumnElement[bool]:
+        return (self._columns.id == row.id) & (self._columns.request_id == row.request_id)
+
+    def _write_rows(self, change: sql.Update | sql.Delete, **keys: Sequence[int | str]) -> None:
+        """Changes several rows. `keys` lists their values for some columns, of which `id` is the first."""
+
+        def write(connection: sql.Connection) -> None:
+            if connection.dialect.name not in mysql.NAMES:
+                connection.execute(change.where(*(self._columns[name].in_(keys[name]) for name in keys)))
+            elif ascending := sorted(zip(*keys.values(), strict=True)):
+                is_one = (self._columns[name] == sql.bindparam(f"its_{name}") for name in keys)
+                each = [{f"its_{name}": value for name, value in zip(keys, row, strict=True)} for row in ascending]
+                connection.execute(change.where(*is_one), each)
+
+        self._transact(write)
 
     def _read(self, statement: sql.Executable) -> Sequence[Any]:
         rows: Sequence[Any] = self._transact(lambda connection: connection.execute(statement).all())

@@ -23,6 +23,14 @@ from tests.unit.outbox.contract import EMPTY, RelayContract, later
 from tests.waiting import until
 
 LEVELS = ("READ UNCOMMITTED", "READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE")
+# The tests in which a relay's statements meet the locks of other transactions. MariaDB runs only these.
+LOCK_TESTS = (
+    "test_backlogs_of_all_sizes_are_sent_beside_open_transactions",
+    "test_no_call_waits_for_an_open_transaction_or_sees_its_rows",
+    "test_no_insert_waits_for_a_relay",
+    "test_the_edits_of_a_key_keep_their_order_around_an_open_transaction",
+    "test_relays_that_repeat_each_others_rounds_neither_fail_nor_reorder_a_key",
+)
 
 
 def mails(count, payload="", **settings):
