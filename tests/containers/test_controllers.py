@@ -121,6 +121,39 @@ def test_a_released_chart_upgrades_in_place_and_registers_its_schedules(site: Si
     assert site.secret() == rotated
 
 
+def test_a_rollback_brings_back_no_retired_certificate(site: Site, tmp_path: Path) -> None:
+    def certificates() -> dict[str, str]:
+        return site.kubernetes.call(path)["data"]
+
+    def refused_rollback() -> str:
+        refusal = site.refusal("rollback", "jobs", 1)
+        site.kubernetes.call(f"{CORE}/secrets?labelSelector={refusal.split('secret -l ')[1]}", method="DELETE")
+        return refusal
+
+    path = f"{CORE}/secrets/{NAME}-generated-tls"
+    site.helm("install", "jobs", CHART)
+    site.wait_for_rollout()
+    first = certificates()
+    site.helm(*UPGRADE)
+    site.helm("rollback", "jobs", 1)
+    site.helm(*UPGRADE)
+    assert certificates() == first
+
+    command("certs", "init", "--dir", directory := tmp_path / "new")
+    command("certs", "issue", "nodes", "--host", f"*.{DOMAIN}", "--dir", directory)
+    files = {"ca.crt": "authority.pem", "tls.crt": "nodes.pem", "tls.key": "nodes.key"}
+    for keys in (("tls.crt", "tls.key"), ("ca.crt",)):
+        site.kubernetes.call(path, {"stringData": {key: (directory / files[key]).read_text() for key in keys}}, "PATCH")
+        rotated = certificates()
+        assert f"has another {keys[0]}" in refused_rollback()
+        assert certificates() == rotated
+
+    site.kubernetes.call(path, method="DELETE")
+    assert "would bring back the deleted ca.crt" in refused_rollback()
+    site.helm(*UPGRADE)
+    assert not {*certificates().values()} & {*first.values(), *rotated.values()}
+
+
 def test_members_are_stopped_only_after_their_removal(site: Site) -> None:
     site.helm("install", "jobs", CHART)
     site.wait_for_rollout()

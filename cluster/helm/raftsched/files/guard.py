@@ -1,7 +1,7 @@
-"""Refuses a Helm upgrade or rollback that would stop a majority of the nodes, or bring back a rotated secret.
+"""Refuses a Helm upgrade or rollback that would stop a majority of the nodes, or bring back a retired secret.
 
 Helm runs this program before it changes any object. The argument describes the target revision, while the mounted
-ConfigMap and Secret still belong to the deployed one. The image may be of any release, so the program uses only the
+ConfigMap and Secrets still belong to the deployed one. The image may be of any release, so the program uses only the
 standard library and `raftsched cluster status`.
 """
 
@@ -79,10 +79,15 @@ def observe(host_format: str, replicas: int) -> tuple[set[int], set[int], set[in
 
 
 def refusal_of(target: dict[str, Any]) -> str:
-    for key, sha256 in target["secrets"].items():
-        file = MOUNTS / "secrets" / key
+    revision = MOUNTS / "release/revision"
+    is_earlier = revision.exists() and int(revision.read_text()) > target["revision"]
+    for path, sha256 in target["secrets"].items():
+        file = MOUNTS / path
         if file.exists() and hashlib.sha256(file.read_bytes()).hexdigest() != sha256:
-            return f"this revision has another {key}. Use `helm upgrade`, which keeps the current secrets."
+            return f"this revision has another {file.name}. Use `helm upgrade`, which keeps the current secrets."
+        # An upgrade may be the one that creates the Secret.
+        if is_earlier and not file.exists():
+            return f"this revision would bring back the deleted {file.name}. Use `helm upgrade`, which makes a new one."
     deployed = MOUNTS / "release/pod-template"
     if deployed.exists() and deployed.read_text() == target["podTemplate"]:
         return ""

@@ -2,6 +2,24 @@
 {{ include "raftsched.name" . }}-generated-tls
 {{- end }}
 
+{{/* The data of the generated TLS Secret as JSON: the deployed data, or else new. It is cached in the root context. */}}
+{{- define "raftsched.generatedTls" -}}
+{{- if not .generatedTls }}
+{{- $_ := set . "generatedTls" (lookup "v1" "Secret" .Release.Namespace (include "raftsched.generatedTlsName" .)).data }}
+{{- end }}
+{{- if not .generatedTls }}
+{{- $name := include "raftsched.name" . }}
+{{- $service := printf "%s.%s" $name .Release.Namespace }}
+{{- $nodes := printf "*.%s" (include "raftsched.nodeDomain" .) }}
+{{- /* The loopback names are for `kubectl port-forward`. The CA's key is not stored, so it can sign nothing else. */}}
+{{- $hosts := list $nodes $name $service (printf "%s.svc" $service) (printf "%s.svc.%s" $service .Values.clusterDomain) "localhost" }}
+{{- $ca := genCA (printf "%s CA" $name) 3650 }}
+{{- $certificate := genSignedCert $name (list "127.0.0.1" "::1") $hosts 3650 $ca }}
+{{- $_ := set . "generatedTls" (dict "ca.crt" (b64enc $ca.Cert) "tls.crt" (b64enc $certificate.Cert) "tls.key" (b64enc $certificate.Key)) }}
+{{- end }}
+{{- toJson .generatedTls }}
+{{- end }}
+
 {{/* The name of the Secret with the certificates, or nothing without TLS. It is cached in the root context. */}}
 {{- define "raftsched.tlsSecret" -}}
 {{- if not (hasKey . "tlsSecret") }}
