@@ -26,6 +26,7 @@ from raftsched.api.executions.worker_service import WorkerService, worker_settin
 from raftsched.api.http.listener import open_listener
 from raftsched.api.http.server import HttpServer
 from raftsched.api.server import ApiServer, Service
+from raftsched.common import system
 from raftsched.model.errors import Settled, Unsettled
 from raftsched.node.config import NodeConfig
 from raftsched.node.conversion.checks import check_start
@@ -239,6 +240,8 @@ def run_node(config: NodeConfig) -> None:
     # A batch of jobs allocates thousands of short-lived tuples. At the default threshold of 700, the garbage
     # collector would traverse them several times. A far higher one would let cycles keep too many large requests alive.
     gc.set_threshold(20_000)
+    # The copies of one job's payload are worth reusing, but those of large batches would pile up.
+    system.limit_heap_reuse(6 << 20)
     try:
         with asyncio.Runner(loop_factory=NodeEventLoop) as runner:
             runner.run(_run_with_fitting_machine(config))

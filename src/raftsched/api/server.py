@@ -24,6 +24,7 @@ from raftsched.api.apply.service import ApplyService
 from raftsched.api.audit.service import AuditService
 from raftsched.api.broadcasts.service import BroadcastService
 from raftsched.api.bulk.service import BulkService
+from raftsched.api.calls.arrivals import WINDOW_BYTES, ArrivalInterceptor
 from raftsched.api.calls.interceptor import CallInterceptor
 from raftsched.api.children.service import ChildService
 from raftsched.api.cluster.service import ClusterService
@@ -99,7 +100,9 @@ SERVER_OPTIONS: tuple[tuple[str, int], ...] = (
     (MIN_PING_INTERVAL_OPTION, MIN_PING_INTERVAL_MS),
     # The flow-control window is fixed. To adapt it, gRPC would ping a quiet connection after nearly every message.
     ("grpc.http2.bdp_probe", 0),
-    ("grpc.http2.lookahead_bytes", 4 << 20),
+    ("grpc.http2.lookahead_bytes", WINDOW_BYTES),
+    # A connection that has carried a large message would otherwise keep a read buffer of about a megabyte.
+    ("grpc.experimental.tcp_max_read_buffer_size", WINDOW_BYTES),
 )
 
 
@@ -190,9 +193,8 @@ class ApiServer(Api):
         self._credentials = credentials
         self._serving: bool | None = None
         self._health = health.aio.HealthServicer()  # type: ignore[attr-defined]
-        self._server = new_server(
-            interceptors=[self.interceptor], options=SERVER_OPTIONS, maximum_concurrent_rpcs=MAX_RPCS
-        )
+        interceptor = ArrivalInterceptor(self.interceptor, self.interceptor.arrivals)
+        self._server = new_server(interceptors=[interceptor], options=SERVER_OPTIONS, maximum_concurrent_rpcs=MAX_RPCS)
         by_name = cast("grpc.aio.Server", _GenericHandlersOnly(self._server))
         for service in self.services:
             service.add_to(by_name)
@@ -218,6 +220,7 @@ class ApiServer(Api):
         if port == 0:
             raise OSError(f"cannot listen on {self._listen}")
         self.guard.start()
+        self.interceptor.arrivals.start()
         self.broadcasts.start()
         await self._server.start()
         log.info("listening on %s, port %d", self._listen, port, extra={"listen": self._listen, "port": port})
@@ -246,6 +249,7 @@ class ApiServer(Api):
         self.interceptor.send_streams.drain()
         self.broadcasts.stop()
         await self._server.stop(grace_s)
+        self.interceptor.arrivals.stop()
         self.guard.stop()
 
 

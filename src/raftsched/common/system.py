@@ -445,6 +445,31 @@ def resident_bytes() -> int | None:
     return None
 
 
+def heap_bytes() -> int:
+    """Returns this process's resident memory without the pages of mapped files, where the system tells them apart."""
+    with contextlib.suppress(OSError), open("/proc/self/statm", "rb", buffering=0) as file:
+        _, resident, shared, *_ = file.read(256).split()
+        return (int(resident) - int(shared)) * mmap.PAGESIZE
+    return resident_bytes() or 0
+
+
+def limit_heap_reuse(size_bytes: int) -> None:
+    """Makes glibc return each freed block above this size to the system at once.
+
+    By itself it raises that threshold to 32 MiB, and keeps twice as much free in each thread's arena; see mallopt(3).
+    """
+    if sys.platform == "linux" and hasattr(_libc(), "mallopt"):
+        trim_threshold, mmap_threshold = -1, -3
+        _libc().mallopt(mmap_threshold, size_bytes)
+        _libc().mallopt(trim_threshold, 2 * size_bytes)
+
+
+def trim_heap() -> None:
+    """Returns freed memory to the system. glibc keeps it unless it is asked; other C libraries need no call."""
+    if sys.platform == "linux" and hasattr(_libc(), "malloc_trim"):
+        _libc().malloc_trim(0)
+
+
 def thread_names() -> Iterator[tuple[int, bytes | None]]:
     """Yields the native id and name of each thread, with None for one that has just exited. Only Linux lists them."""
     try:

@@ -8,6 +8,7 @@ import asyncio
 import time
 from collections.abc import Callable
 
+from raftsched.common.heap_trimming import HeapTrimmer
 from raftsched.dispatch.worker_messages import MAX_RESULT_BYTES
 from raftsched.model.errors import ProtocolViolation
 from raftsched.v1 import worker_pb2
@@ -19,10 +20,10 @@ _HEARTBEAT_FRACTION = 0.1
 # The largest Ack, with room for its ids, times and notes.
 MAX_UPLOAD_BYTES = MAX_RESULT_BYTES + (1 << 20)
 # The size of all Acks that a node is receiving in fragments or committing.
-UPLOAD_BUDGET_BYTES = 48 << 20
+UPLOAD_BUDGET_BYTES = 32 << 20
 # An upload that has been arriving for this long is *slow*. Those have a budget of their own, and hold up no others.
 _SLOW_AFTER_S = 1.5
-SLOW_BUDGET_BYTES = 256 << 20
+SLOW_BUDGET_BYTES = 64 << 20
 # An upload that waits for the budget or for its commit gets a receipt this often, so that the worker keeps waiting.
 _BUSY_EVERY_S = 1.0
 
@@ -72,6 +73,7 @@ class UploadBudget:
         # An ordered set.
         self._waiting: dict[Upload, None] = {}
         self._slow: dict[Upload, int] = {}
+        self._trimmer = HeapTrimmer()
 
     def enter(self, upload: "Upload") -> None:
         self._waiting[upload] = None
@@ -84,6 +86,7 @@ class UploadBudget:
             del self._slow[upload]
         else:
             self._free_bytes += upload.size_bytes
+        self._trimmer.postpone()
         self._admit()
 
     def note_slow(self, upload: "Upload") -> None:

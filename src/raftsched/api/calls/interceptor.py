@@ -22,6 +22,7 @@ from grpc_status import rpc_status
 from raftsched.api.access.guard import Behaviour, Guard
 from raftsched.api.access.required_roles import LONG_POLLS, PUBLISH_BROADCASTS, SEND_JOBS, UNCHECKED_PREFIX, rule_of
 from raftsched.api.calls.answers import answer_once, may_undo
+from raftsched.api.calls.arrivals import Arrivals
 from raftsched.api.calls.errors import status_of
 from raftsched.api.calls.grpc_types import Handler, Interceptor, RpcContext
 from raftsched.api.calls.large_requests import LargeRequests
@@ -96,7 +97,8 @@ class CallInterceptor(Interceptor):
         self._large_requests = LargeRequests()
         self._large_responses = LargeResponses()
         self.meters = CallMeters()
-        self.send_streams = SendStreams(self.meters, self._admission)
+        self.arrivals = Arrivals(self._large_requests)
+        self.send_streams = SendStreams(self.meters, self._admission, self.arrivals, self._large_requests)
         # Maps each method to its original handler and the wrapped handler. Only existing methods are cached, so the
         # size is bounded.
         self._wrapped: dict[str, tuple[Handler, Handler]] = {}
@@ -168,8 +170,8 @@ class CallInterceptor(Interceptor):
                     await self._access.preview(SEND_JOBS, context)
                 await self.send_streams.serve(behaviour, context)
 
-        deserializer = _returning_errors(handler.request_deserializer, MAX_JOB_REQUEST_BYTES)
-        return _parts(handler)[0](wrapped, deserializer, serialize_outcomes)
+        deserializer = partial(self._large_requests.parse, handler.request_deserializer)
+        return _parts(handler)[0](wrapped, _returning_errors(deserializer, MAX_JOB_REQUEST_BYTES), serialize_outcomes)
 
     @property
     def calls(self) -> int:

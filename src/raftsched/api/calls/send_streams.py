@@ -9,10 +9,14 @@ from itertools import takewhile
 from time import monotonic
 from typing import Any, cast
 
+import grpc
+
 from raftsched.api.access.guard import Behaviour
+from raftsched.api.calls.arrivals import Arrivals
 from raftsched.api.calls.callers import presented_caller
 from raftsched.api.calls.errors import outcome_error
 from raftsched.api.calls.grpc_types import END_OF_STREAM, RpcContext
+from raftsched.api.calls.large_requests import LargeRequests
 from raftsched.api.calls.lasting_context import LastingContext
 from raftsched.api.calls.outcomes import Outcome
 from raftsched.api.metrics.calls import CallMeters, code_name
@@ -50,7 +54,11 @@ class _MessageContext(LastingContext):
 class SendStreams:
     """The open streams of one server. Only the event loop uses it. Each message is handled inside `admission`."""
 
-    def __init__(self, meters: CallMeters, admission: AbstractContextManager[None]) -> None:
+    def __init__(
+        self, meters: CallMeters, admission: AbstractContextManager[None], arrivals: Arrivals, large: LargeRequests
+    ) -> None:
+        self._arrivals = arrivals
+        self._large_requests = large
         self._meters = meters
         self._admission = admission
         self._streams = 0
@@ -69,16 +77,17 @@ class SendStreams:
             self._end(timeout)
 
     async def serve(self, call: Behaviour, stream: RpcContext) -> None:
-        """Passes each message to `call`, and sends its response. Any error but TooManyRequests ends the stream."""
+        """Passes each message to `call`, and sends its response. Any error but its TooManyRequests ends the stream."""
         await stream.send_initial_metadata(())
         context, timeout = _MessageContext(stream), asyncio.timeout(None)
         self._streams += 1
+        read = self._arrivals.read_new
         try:
             async with timeout:
                 self._await_client(timeout)
                 while not self._is_draining:
                     self._reading.add(timeout)
-                    request = await stream.read()
+                    request = await read(stream)
                     self._reading.remove(timeout)
                     # An end without a response promises that the message had no effect, so no call is interrupted.
                     if self._idle.pop(timeout, None) is None or request is END_OF_STREAM:
@@ -86,14 +95,19 @@ class SendStreams:
                     if isinstance(request, Exception):
                         raise request
                     response = await self._respond(call, request, context)
+                    request, read = None, self._arrivals.read_next
+                    self._large_requests.release()
                     self._await_client(timeout)
                     await stream.write(response)
-                    del request, response
+                    del response
                     if self._streams > MAX_STREAMS:
                         return
         except TimeoutError:
             if not timeout.expired():
                 raise
+        except grpc.aio.AbortError as error:
+            # gRPC keeps the error in the call, and raises it again. Its frames would keep the request.
+            error.__traceback__ = error.__context__ = None
         finally:
             self._streams -= 1
             self._idle.pop(timeout, None)

@@ -13,8 +13,10 @@ from aiohttp import HttpVersion11, web
 from aiohttp.http import HttpProcessingError
 
 from raftsched.api.calls.interceptor import MAX_JOB_REQUEST_BYTES, MAX_REQUEST_BYTES, PAYLOAD_ADVICE
+from raftsched.api.calls.large_requests import MEDIUM_BYTES
 from raftsched.api.http.mapping import json_text
 from raftsched.api.http.problems import Problem, problem_of_error
+from raftsched.common.heap_trimming import HeapTrimmer
 from raftsched.model.content_types import is_json
 from raftsched.model.errors import TooManyRequests
 
@@ -43,6 +45,7 @@ class Bodies:
 
     def __init__(self) -> None:
         self._buffered_bytes = 0
+        self._trimmer = HeapTrimmer()
 
     @asynccontextmanager
     async def receive(self, request: web.Request, max_bytes: int) -> AsyncIterator[bytes]:
@@ -77,6 +80,8 @@ class Bodies:
         finally:
             received.clear()
             self._buffered_bytes -= size
+            if size > MEDIUM_BYTES:
+                self._trimmer.postpone()
 
 
 def max_bytes_of(method: str) -> int:
