@@ -107,6 +107,12 @@ def test_a_class_that_the_worker_lacks_needs_a_kind() -> None:
         received(signal)
 
 
+def test_a_missing_class_changes_no_other_part_of_the_value() -> None:
+    shape = ["dict", [["decimal:Decimal", None], ["webhook:Status", None]]]
+    encoded = b'{"total":"9.99","status":"paid"}' + trailer_of(b"null", json.dumps(shape).encode())
+    assert received(signal_request("s", JsonResult(encoded)), kind=dict) == {"total": Decimal("9.99"), "status": "paid"}
+
+
 def test_a_signal_chooses_only_among_classes_for_data() -> None:
     with pytest.raises(InvalidField, match="ImportString is read only if it is the kind"):
         received(with_class(name_of(ImportString), b'"json:loads"'))

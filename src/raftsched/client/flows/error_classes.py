@@ -26,6 +26,9 @@ from raftsched.client.flows.flow_frames import flow_frames, is_applications
 
 logger = logging.getLogger(__name__)
 
+# The nearest functions come first.
+_MAX_SCOPES = 500
+
 
 class _Scope(NamedTuple):
     code: CodeType
@@ -92,8 +95,7 @@ class ErrorClasses:
         """Each has its function's name, and a number, because a function may call itself with other variables."""
         running = [_Scope(one.f_code, one.f_globals, dict(one.f_locals), True) for one in flow_frames(self._context)]
         numbers: defaultdict[str, Iterator[int]] = defaultdict(count)
-        scopes = chain(running, *map(_named_by, running))
-        return {f"{one.code.co_name} {next(numbers[one.code.co_name])}": one for one in scopes}
+        return {f"{one.code.co_qualname} {next(numbers[one.code.co_qualname])}": one for one in _reached(running)}
 
 
 def _candidates(name: str, names: list[str], mentions: list[tuple[str, type]]) -> Iterator[type]:
@@ -113,14 +115,50 @@ def _most_derived(kinds: list[type]) -> list[type]:
     return [kind for kind in unique if not any(kind in other.__mro__[1:] for other in unique)]
 
 
-def _named_by(scope: _Scope) -> Iterator[_Scope]:
-    """Yields the scopes of the functions that this one defines, or has in a variable."""
-    yield from (scope._replace(code=one, is_running=False) for one in scope.code.co_consts if type(one) is CodeType)
+def _reached(running: list[_Scope]) -> list[_Scope]:
+    """Adds the functions that the running ones name, and those that these name within the running ones' packages."""
+    packages = {_package_of(one) for one in running}
+    scopes, seen = [*running], set[tuple[CodeType, int]]()
+    # The list grows while it is read.
+    for scope in scopes:
+        for named, owner in _named_by(scope) if _package_of(scope) in packages else ():
+            if (key := (named.code, id(owner))) not in seen and len(scopes) < _MAX_SCOPES:
+                seen.add(key)
+                scopes.append(named)
+    return scopes
+
+
+def _package_of(scope: _Scope) -> str:
+    return str(scope.module.get("__name__")).partition(".")[0]
+
+
+def _named_by(scope: _Scope) -> Iterator[tuple[_Scope, object]]:
+    """Yields the functions and methods that this one defines or names, each with the object that has it."""
+    for code in scope.code.co_consts:
+        if type(code) is CodeType:
+            yield scope._replace(code=code, is_running=False), scope.variables
     for text, *_ in expressions_in(scope.code):
-        if text.isidentifier() and type(value := _value(text, scope)) is FunctionType:
+        owner, value = _stored_value(text, scope)
+        if type(value) in (staticmethod, classmethod):
+            value = value.__func__
+        if type(value) is FunctionType:
             function = inspect.unwrap(value, stop=lambda one: type(vars(one)["__wrapped__"]) is not FunctionType)
             if is_applications(function.__globals__):
-                yield _Scope(function.__code__, function.__globals__, _closure_of(function), False)
+                code, variables = function.__code__, _closure_of(function)
+                if owner is not None and code.co_varnames[:1] in (("self",), ("cls",)):
+                    variables[code.co_varnames[0]] = owner
+                yield _Scope(code, function.__globals__, variables, False), owner
+
+
+def _stored_value(text: str, scope: _Scope) -> tuple[object, Any]:
+    """Returns the owner and the value of a dotted name, such as `self.store.is_missing`. It runs no property."""
+    first, *attributes = parts = text.split(".")
+    if not all(map(str.isidentifier, parts)):
+        return None, None
+    owner, value = None, _value(first, scope)
+    for name in attributes:
+        owner, value = value, inspect.getattr_static(value, name, None)
+    return owner, value
 
 
 def _closure_of(function: FunctionType) -> dict[str, Any]:

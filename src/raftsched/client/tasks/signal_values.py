@@ -65,10 +65,10 @@ def decode_typed(stored: bytes, kind: Codec | None) -> Any:
             advice = "import the value's classes, or give the wait a kind; kind=dict reads an object as plain JSON"
             raise InvalidField(f"the signal's value cannot be rebuilt: {problem}; {advice}", field="kind") from None
     decoded = kind.decode_signal(stored)
-    # A kind needs none of the sender's classes, and its validators may raise anything for a value that is not JSON.
+    # The kind's validators may raise anything for a value that is not JSON.
     with suppress(Exception):
         if (shape := _shape_of(stored)) is not None:
-            sent = _SignalShapes(_SUBJECT).join(json.loads(stored), shape)
+            sent = _ShapesUnderKind(_SUBJECT).join(json.loads(stored), shape)
             if any(differences(sent, decoded)) and kind.allows_result(sent):
                 return sent
     return decoded
@@ -129,6 +129,14 @@ class _SignalShapes(Shapes):
         if not (is_standard or dataclasses.is_dataclass(kind) or issubclass(kind, BaseModel | AnyUrl | Enum | tuple)):
             raise InvalidField(f"the class {name} is read only if it is the kind", field="kind")
         return kind
+
+
+class _ShapesUnderKind(_SignalShapes):
+    """A kind needs none of the sender's classes. An object of a missing class stays JSON, and its siblings do not."""
+
+    def _join_other(self, plain: Any, name: str, details: Any) -> Any:
+        is_missing = ":" in name and loaded_class(name) is None
+        return plain if is_missing else super()._join_other(plain, name, details)
 
 
 def _traits_of(plain: Any, shape: Shape) -> Any:

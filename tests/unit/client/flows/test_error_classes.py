@@ -6,6 +6,7 @@ import json
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache
+from types import SimpleNamespace
 from typing import Any
 
 import botocore.session
@@ -102,6 +103,38 @@ def by_isinstance(ctx: Context) -> object:
         return isinstance(error, tables.exceptions.ResourceNotFoundException)
 
 
+class Tables:
+    def __init__(self) -> None:
+        self.client = aws("dynamodb")
+
+    @contextlib.contextmanager
+    def tolerating(self) -> Iterator[None]:
+        with contextlib.suppress(self.client.exceptions.ResourceNotFoundException):
+            yield
+
+    def is_harmless(self, error: Exception) -> bool:
+        return self.is_missing(error)
+
+    def is_missing(self, error: Exception) -> bool:
+        return isinstance(error, self.client.exceptions.ResourceNotFoundException)
+
+
+def in_a_helpers_method(ctx: Context) -> object:
+    tables = Tables()
+    with tables.tolerating():
+        ctx.step("describe", describe, tables.client)
+        return "no error"
+    return True
+
+
+def by_a_helpers_helper(ctx: Context) -> object:
+    shop = SimpleNamespace(tables=Tables())
+    try:
+        ctx.step("describe", describe, shop.tables.client)
+    except ClientError as error:
+        return shop.tables.is_harmless(error)
+
+
 def in_a_context_manager(ctx: Context) -> object:
     tables, caught = aws("dynamodb"), []
 
@@ -195,6 +228,8 @@ def in_a_recursion(ctx: Context) -> object:
         suppressed,
         by_isinstance,
         in_a_context_manager,
+        in_a_helpers_method,
+        by_a_helpers_helper,
         around_a_thread,
         async_around_a_group,
         async_after_a_wait,
