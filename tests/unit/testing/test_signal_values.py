@@ -1,9 +1,11 @@
 """A signal takes the types of a task's argument, and `wait` returns them."""
 
 import json
+import sys
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
+from types import ModuleType
 from typing import Any
 from uuid import UUID
 
@@ -111,6 +113,23 @@ def test_a_missing_class_changes_no_other_part_of_the_value() -> None:
     shape = ["dict", [["decimal:Decimal", None], ["webhook:Status", None]]]
     encoded = b'{"total":"9.99","status":"paid"}' + trailer_of(b"null", json.dumps(shape).encode())
     assert received(signal_request("s", JsonResult(encoded)), kind=dict) == {"total": Decimal("9.99"), "status": "paid"}
+
+
+@pytest.mark.parametrize(("sender", "worker"), [("__main__", "mail"), ("mail", "__main__"), ("__main__", "__main__")])
+def test_a_class_of_a_script_is_found_whether_that_is_run_or_imported(
+    monkeypatch: pytest.MonkeyPatch, sender: str, worker: str
+) -> None:
+    def load(patch: pytest.MonkeyPatch, name: str) -> Any:
+        module = ModuleType(name)
+        module.__file__ = "mail.py"
+        patch.setitem(sys.modules, name, module)
+        exec("import enum; Status = enum.Enum('Status', 'PAID')", vars(module))
+        return module
+
+    with monkeypatch.context() as sending:
+        signal = signal_request("s", load(sending, sender).Status.PAID)
+    expected = load(monkeypatch, worker).Status.PAID
+    assert received(signal) is expected
 
 
 def test_a_signal_chooses_only_among_classes_for_data() -> None:

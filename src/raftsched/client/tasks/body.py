@@ -132,10 +132,14 @@ def _imported(module: str, qualified_name: str, name: str) -> Body:
 
 
 def default_name(function: Callable[..., Any]) -> str:
-    """Returns "module.function". For a script, the module is the name under which it would be imported."""
-    module = getattr(function, "__module__", None) or ""
-    if module in ("__main__", "__mp_main__"):
-        main = sys.modules[module]
-        file = getattr(main, "__file__", None) or "__main__"
-        module = main.__spec__.name if main.__spec__ else os.path.splitext(os.path.basename(file))[0]
-    return f"{module.strip('<>')}.{function.__name__}"
+    """Returns "module.function"."""
+    return f"{importable_name(getattr(function, '__module__', None) or '').strip('<>')}.{function.__name__}"
+
+
+def importable_name(module: str) -> str:
+    """Returns the module's name, or for a script the name under which it would be imported."""
+    if module not in ("__main__", "__mp_main__"):
+        return module
+    main = sys.modules[module]
+    file = getattr(main, "__file__", None) or "__main__"
+    return main.__spec__.name if main.__spec__ else os.path.splitext(os.path.basename(file))[0]

@@ -65,8 +65,8 @@ class Shapes:
             if (base := next((one for one in _TO_BASE if one in kind.__mro__[1:]), None)) is None:
                 raise
             return self.split(_TO_BASE[base](value))
-        self._classes[name_of(kind)] = kind
-        return json.loads(encoded), [name_of(kind), json.loads(trailer_data(encoded) or b"null")]
+        self._classes[name := self._name_of(kind)] = kind
+        return json.loads(encoded), [name, json.loads(trailer_data(encoded) or b"null")]
 
     def _join_other(self, plain: Any, name: str, details: Any) -> Any:
         kind = self._classes[name] = self._classes.get(name) or self._class_of(name)
@@ -75,6 +75,9 @@ class Shapes:
 
     def _encode(self, value: object) -> bytes:
         return result_codec(type(value), self._subject).encode_result(value) or b"null"
+
+    def _name_of(self, kind: type) -> str:
+        return name_of(kind)
 
     def _class_of(self, name: str) -> type:
         if (kind := loaded_class(name)) is None:

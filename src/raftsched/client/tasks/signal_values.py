@@ -18,11 +18,12 @@ from typing import Any
 from pydantic import AnyUrl, BaseModel
 
 from raftsched.client.errors import InvalidField
-from raftsched.client.flows.classes import loaded_class
+from raftsched.client.flows.classes import loaded_class, name_of
 from raftsched.client.messages.results import JsonResult, to_compact_json
 from raftsched.client.messages.task_payloads import sort_key
 from raftsched.client.messages.trailers import trailer_annex, trailer_data, trailer_of, without_trailer
 from raftsched.client.tasks.advice import UNKNOWN_CLASS, refusal_of
+from raftsched.client.tasks.body import importable_name
 from raftsched.client.tasks.codec import Codec
 from raftsched.client.tasks.differences import beyond_tuples, differences
 from raftsched.client.tasks.shapes import Shape, Shapes
@@ -121,9 +122,14 @@ class _SignalShapes(Shapes):
         traits = trailer_data(encoded)
         return _value_in(without_trailer(encoded)) + (traits and trailer_of(_value_in(traits)))
 
+    def _name_of(self, kind: type) -> str:
+        """The sender's script may be a module that the worker has imported, and the other way round."""
+        module, _, path = name_of(kind).partition(":")
+        return f"{importable_name(module)}:{path}"
+
     def _class_of(self, name: str) -> type:
         """A sender may only choose among classes for data. Pydantic's ImportString, for one, would import a module."""
-        if (kind := loaded_class(name)) is None:
+        if (kind := _loaded(name)) is None:
             raise InvalidField(f"the class {name} is not loaded", field="kind")
         is_standard = kind.__module__.partition(".")[0] in sys.stdlib_module_names
         if not (is_standard or dataclasses.is_dataclass(kind) or issubclass(kind, BaseModel | AnyUrl | Enum | tuple)):
@@ -135,8 +141,14 @@ class _ShapesUnderKind(_SignalShapes):
     """A kind needs none of the sender's classes. An object of a missing class stays JSON, and its siblings do not."""
 
     def _join_other(self, plain: Any, name: str, details: Any) -> Any:
-        is_missing = ":" in name and loaded_class(name) is None
+        is_missing = ":" in name and _loaded(name) is None
         return plain if is_missing else super()._join_other(plain, name, details)
+
+
+def _loaded(name: str) -> type | None:
+    module, _, path = name.partition(":")
+    of_script = loaded_class(f"__main__:{path}") if module == importable_name("__main__") else None
+    return of_script or loaded_class(name)
 
 
 def _traits_of(plain: Any, shape: Shape) -> Any:
