@@ -374,8 +374,9 @@ type CreateGrantRequest struct {
 	Overlap *durationpb.Duration `protobuf:"bytes,6,opt,name=overlap,proto3" json:"overlap,omitempty"`
 	// Accepts a token_sha256 although that token has been revoked or replaced.
 	Reinstate *bool `protobuf:"varint,7,opt,name=reinstate,proto3,oneof" json:"reinstate,omitempty"`
-	// With replace: the new grant does not keep the old one's lifetime.
-	NeverExpires  bool `protobuf:"varint,8,opt,name=never_expires,json=neverExpires,proto3" json:"never_expires,omitempty"`
+	// With replace: the new grant does not keep the old one's lifetime. Set it in every replacement, even to false: a
+	// node before 3.0 would keep nothing of the old grant, and refuses a request with this field.
+	NeverExpires  *bool `protobuf:"varint,8,opt,name=never_expires,json=neverExpires,proto3,oneof" json:"never_expires,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -460,8 +461,8 @@ func (x *CreateGrantRequest) GetReinstate() bool {
 }
 
 func (x *CreateGrantRequest) GetNeverExpires() bool {
-	if x != nil {
-		return x.NeverExpires
+	if x != nil && x.NeverExpires != nil {
+		return *x.NeverExpires
 	}
 	return false
 }
@@ -1191,7 +1192,7 @@ const file_raftsched_v1_access_proto_rawDesc = "" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"createTime\x12\x18\n" +
 	"\aexpired\x18\v \x01(\bR\aexpired\x12D\n" +
-	"\x10overlap_end_time\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x0eoverlapEndTime\"\xf4\x02\n" +
+	"\x10overlap_end_time\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x0eoverlapEndTime\"\x8b\x03\n" +
 	"\x12CreateGrantRequest\x12)\n" +
 	"\x05grant\x18\x01 \x01(\v2\x13.raftsched.v1.GrantR\x05grant\x128\n" +
 	"\n" +
@@ -1201,11 +1202,12 @@ const file_raftsched_v1_access_proto_rawDesc = "" +
 	"request_id\x18\x04 \x01(\tH\x00R\trequestId\x88\x01\x01\x12\x18\n" +
 	"\areplace\x18\x05 \x01(\bR\areplace\x123\n" +
 	"\aoverlap\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\aoverlap\x12!\n" +
-	"\treinstate\x18\a \x01(\bH\x01R\treinstate\x88\x01\x01\x12#\n" +
-	"\rnever_expires\x18\b \x01(\bR\fneverExpiresB\r\n" +
+	"\treinstate\x18\a \x01(\bH\x01R\treinstate\x88\x01\x01\x12(\n" +
+	"\rnever_expires\x18\b \x01(\bH\x02R\fneverExpires\x88\x01\x01B\r\n" +
 	"\v_request_idB\f\n" +
 	"\n" +
-	"_reinstate\"l\n" +
+	"_reinstateB\x10\n" +
+	"\x0e_never_expires\"l\n" +
 	"\x13CreateGrantResponse\x12)\n" +
 	"\x05grant\x18\x01 \x01(\v2\x13.raftsched.v1.GrantR\x05grant\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x14\n" +

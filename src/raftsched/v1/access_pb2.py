@@ -28,47 +28,47 @@ from raftsched.v1 import audit_pb2 as raftsched_dot_v1_dot_audit__pb2
 from raftsched.v1 import job_pb2 as raftsched_dot_v1_dot_job__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19raftsched/v1/access.proto\x12\x0craftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/audit.proto\x1a\x16raftsched/v1/job.proto\"\xde\x02\n\x05Grant\x12\x0c\n\x04name\x18\x01 \x01(\t\x12%\n\x04kind\x18\x02 \x01(\x0e\x32\x17.raftsched.v1.GrantKind\x12 \n\x04role\x18\x03 \x01(\x0e\x32\x12.raftsched.v1.Role\x12\x11\n\tnamespace\x18\x04 \x01(\t\x12\x0e\n\x06queues\x18\x05 \x03(\t\x12/\n\x0b\x65xpire_time\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0c\n\x04note\x18\x07 \x01(\t\x12\x13\n\x0b\x63\x61lls_per_s\x18\x08 \x01(\r\x12\x0f\n\x07streams\x18\t \x01(\r\x12/\n\x0b\x63reate_time\x18\n \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0f\n\x07\x65xpired\x18\x0b \x01(\x08\x12\x34\n\x10overlap_end_time\x18\x0c \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\x9f\x02\n\x12\x43reateGrantRequest\x12\"\n\x05grant\x18\x01 \x01(\x0b\x32\x13.raftsched.v1.Grant\x12-\n\nexpires_in\x18\x02 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x14\n\x0ctoken_sha256\x18\x03 \x01(\t\x12\x17\n\nrequest_id\x18\x04 \x01(\tH\x00\x88\x01\x01\x12\x0f\n\x07replace\x18\x05 \x01(\x08\x12*\n\x07overlap\x18\x06 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x16\n\treinstate\x18\x07 \x01(\x08H\x01\x88\x01\x01\x12\x15\n\rnever_expires\x18\x08 \x01(\x08\x42\r\n\x0b_request_idB\x0c\n\n_reinstate\"W\n\x13\x43reateGrantResponse\x12\"\n\x05grant\x18\x01 \x01(\x0b\x32\x13.raftsched.v1.Grant\x12\r\n\x05token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\"v\n\x11ListGrantsRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12\'\n\x04read\x18\x04 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"a\n\x12ListGrantsResponse\x12#\n\x06grants\x18\x01 \x03(\x0b\x32\x13.raftsched.v1.Grant\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\"]\n\x12RevokeGrantRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x17\n\nrequest_id\x18\x03 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"$\n\x13RevokeGrantResponse\x12\r\n\x05index\x18\x01 \x01(\x04\"8\n\rWhoAmIRequest\x12\'\n\x04read\x18\x01 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"\xaf\x01\n\x0eWhoAmIResponse\x12$\n\x06\x63\x61ller\x18\x01 \x01(\x0b\x32\x14.raftsched.v1.Caller\x12\"\n\x05grant\x18\x02 \x01(\x0b\x32\x13.raftsched.v1.Grant\x12&\n\x04mode\x18\x03 \x01(\x0e\x32\x18.raftsched.v1.AccessMode\x12\r\n\x05\x63\x61lls\x18\x04 \x03(\t\x12\r\n\x05index\x18\x05 \x01(\x04\x12\r\n\x05level\x18\x06 \x01(\r\"f\n\x14SetAccessModeRequest\x12&\n\x04mode\x18\x01 \x01(\x0e\x32\x18.raftsched.v1.AccessMode\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"N\n\x15SetAccessModeResponse\x12&\n\x04mode\x18\x01 \x01(\x0e\x32\x18.raftsched.v1.AccessMode\x12\r\n\x05index\x18\x02 \x01(\x04\"\x15\n\x13ListRefusalsRequest\"\x8c\x01\n\x07Refusal\x12$\n\x06\x63\x61ller\x18\x01 \x01(\x0b\x32\x14.raftsched.v1.Caller\x12\x0c\n\x04\x63\x61ll\x18\x02 \x01(\t\x12\x0f\n\x07message\x18\x03 \x01(\t\x12\r\n\x05\x63ount\x18\x04 \x01(\x04\x12-\n\tlast_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"M\n\x14ListRefusalsResponse\x12\x0c\n\x04node\x18\x01 \x01(\r\x12\'\n\x08refusals\x18\x02 \x03(\x0b\x32\x15.raftsched.v1.Refusal*\x97\x01\n\x04Role\x12\x14\n\x10ROLE_UNSPECIFIED\x10\x00\x12\x0f\n\x0bROLE_VIEWER\x10\x01\x12\x11\n\rROLE_OPERATOR\x10\x02\x12\x0f\n\x0bROLE_EDITOR\x10\x03\x12\x0e\n\nROLE_ADMIN\x10\x04\x12\x0f\n\x0bROLE_WORKER\x10\x05\x12\x14\n\x10ROLE_APPLICATION\x10\x06\x12\r\n\tROLE_HOST\x10\x07*q\n\nAccessMode\x12\x1b\n\x17\x41\x43\x43\x45SS_MODE_UNSPECIFIED\x10\x00\x12\x14\n\x10\x41\x43\x43\x45SS_MODE_OPEN\x10\x01\x12\x17\n\x13\x41\x43\x43\x45SS_MODE_OBSERVE\x10\x02\x12\x17\n\x13\x41\x43\x43\x45SS_MODE_ENFORCE\x10\x03*p\n\tGrantKind\x12\x1a\n\x16GRANT_KIND_UNSPECIFIED\x10\x00\x12\x14\n\x10GRANT_KIND_TOKEN\x10\x01\x12\x1a\n\x16GRANT_KIND_CERTIFICATE\x10\x02\x12\x15\n\x11GRANT_KIND_PERSON\x10\x03\x32\xfe\x03\n\rAccessService\x12R\n\x0b\x43reateGrant\x12 .raftsched.v1.CreateGrantRequest\x1a!.raftsched.v1.CreateGrantResponse\x12O\n\nListGrants\x12\x1f.raftsched.v1.ListGrantsRequest\x1a .raftsched.v1.ListGrantsResponse\x12R\n\x0bRevokeGrant\x12 .raftsched.v1.RevokeGrantRequest\x1a!.raftsched.v1.RevokeGrantResponse\x12\x43\n\x06WhoAmI\x12\x1b.raftsched.v1.WhoAmIRequest\x1a\x1c.raftsched.v1.WhoAmIResponse\x12X\n\rSetAccessMode\x12\".raftsched.v1.SetAccessModeRequest\x1a#.raftsched.v1.SetAccessModeResponse\x12U\n\x0cListRefusals\x12!.raftsched.v1.ListRefusalsRequest\x1a\".raftsched.v1.ListRefusalsResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19raftsched/v1/access.proto\x12\x0craftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/audit.proto\x1a\x16raftsched/v1/job.proto\"\xde\x02\n\x05Grant\x12\x0c\n\x04name\x18\x01 \x01(\t\x12%\n\x04kind\x18\x02 \x01(\x0e\x32\x17.raftsched.v1.GrantKind\x12 \n\x04role\x18\x03 \x01(\x0e\x32\x12.raftsched.v1.Role\x12\x11\n\tnamespace\x18\x04 \x01(\t\x12\x0e\n\x06queues\x18\x05 \x03(\t\x12/\n\x0b\x65xpire_time\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0c\n\x04note\x18\x07 \x01(\t\x12\x13\n\x0b\x63\x61lls_per_s\x18\x08 \x01(\r\x12\x0f\n\x07streams\x18\t \x01(\r\x12/\n\x0b\x63reate_time\x18\n \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0f\n\x07\x65xpired\x18\x0b \x01(\x08\x12\x34\n\x10overlap_end_time\x18\x0c \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\xb6\x02\n\x12\x43reateGrantRequest\x12\"\n\x05grant\x18\x01 \x01(\x0b\x32\x13.raftsched.v1.Grant\x12-\n\nexpires_in\x18\x02 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x14\n\x0ctoken_sha256\x18\x03 \x01(\t\x12\x17\n\nrequest_id\x18\x04 \x01(\tH\x00\x88\x01\x01\x12\x0f\n\x07replace\x18\x05 \x01(\x08\x12*\n\x07overlap\x18\x06 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x16\n\treinstate\x18\x07 \x01(\x08H\x01\x88\x01\x01\x12\x1a\n\rnever_expires\x18\x08 \x01(\x08H\x02\x88\x01\x01\x42\r\n\x0b_request_idB\x0c\n\n_reinstateB\x10\n\x0e_never_expires\"W\n\x13\x43reateGrantResponse\x12\"\n\x05grant\x18\x01 \x01(\x0b\x32\x13.raftsched.v1.Grant\x12\r\n\x05token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\"v\n\x11ListGrantsRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12\'\n\x04read\x18\x04 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"a\n\x12ListGrantsResponse\x12#\n\x06grants\x18\x01 \x03(\x0b\x32\x13.raftsched.v1.Grant\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\"]\n\x12RevokeGrantRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x17\n\nrequest_id\x18\x03 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"$\n\x13RevokeGrantResponse\x12\r\n\x05index\x18\x01 \x01(\x04\"8\n\rWhoAmIRequest\x12\'\n\x04read\x18\x01 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"\xaf\x01\n\x0eWhoAmIResponse\x12$\n\x06\x63\x61ller\x18\x01 \x01(\x0b\x32\x14.raftsched.v1.Caller\x12\"\n\x05grant\x18\x02 \x01(\x0b\x32\x13.raftsched.v1.Grant\x12&\n\x04mode\x18\x03 \x01(\x0e\x32\x18.raftsched.v1.AccessMode\x12\r\n\x05\x63\x61lls\x18\x04 \x03(\t\x12\r\n\x05index\x18\x05 \x01(\x04\x12\r\n\x05level\x18\x06 \x01(\r\"f\n\x14SetAccessModeRequest\x12&\n\x04mode\x18\x01 \x01(\x0e\x32\x18.raftsched.v1.AccessMode\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"N\n\x15SetAccessModeResponse\x12&\n\x04mode\x18\x01 \x01(\x0e\x32\x18.raftsched.v1.AccessMode\x12\r\n\x05index\x18\x02 \x01(\x04\"\x15\n\x13ListRefusalsRequest\"\x8c\x01\n\x07Refusal\x12$\n\x06\x63\x61ller\x18\x01 \x01(\x0b\x32\x14.raftsched.v1.Caller\x12\x0c\n\x04\x63\x61ll\x18\x02 \x01(\t\x12\x0f\n\x07message\x18\x03 \x01(\t\x12\r\n\x05\x63ount\x18\x04 \x01(\x04\x12-\n\tlast_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"M\n\x14ListRefusalsResponse\x12\x0c\n\x04node\x18\x01 \x01(\r\x12\'\n\x08refusals\x18\x02 \x03(\x0b\x32\x15.raftsched.v1.Refusal*\x97\x01\n\x04Role\x12\x14\n\x10ROLE_UNSPECIFIED\x10\x00\x12\x0f\n\x0bROLE_VIEWER\x10\x01\x12\x11\n\rROLE_OPERATOR\x10\x02\x12\x0f\n\x0bROLE_EDITOR\x10\x03\x12\x0e\n\nROLE_ADMIN\x10\x04\x12\x0f\n\x0bROLE_WORKER\x10\x05\x12\x14\n\x10ROLE_APPLICATION\x10\x06\x12\r\n\tROLE_HOST\x10\x07*q\n\nAccessMode\x12\x1b\n\x17\x41\x43\x43\x45SS_MODE_UNSPECIFIED\x10\x00\x12\x14\n\x10\x41\x43\x43\x45SS_MODE_OPEN\x10\x01\x12\x17\n\x13\x41\x43\x43\x45SS_MODE_OBSERVE\x10\x02\x12\x17\n\x13\x41\x43\x43\x45SS_MODE_ENFORCE\x10\x03*p\n\tGrantKind\x12\x1a\n\x16GRANT_KIND_UNSPECIFIED\x10\x00\x12\x14\n\x10GRANT_KIND_TOKEN\x10\x01\x12\x1a\n\x16GRANT_KIND_CERTIFICATE\x10\x02\x12\x15\n\x11GRANT_KIND_PERSON\x10\x03\x32\xfe\x03\n\rAccessService\x12R\n\x0b\x43reateGrant\x12 .raftsched.v1.CreateGrantRequest\x1a!.raftsched.v1.CreateGrantResponse\x12O\n\nListGrants\x12\x1f.raftsched.v1.ListGrantsRequest\x1a .raftsched.v1.ListGrantsResponse\x12R\n\x0bRevokeGrant\x12 .raftsched.v1.RevokeGrantRequest\x1a!.raftsched.v1.RevokeGrantResponse\x12\x43\n\x06WhoAmI\x12\x1b.raftsched.v1.WhoAmIRequest\x1a\x1c.raftsched.v1.WhoAmIResponse\x12X\n\rSetAccessMode\x12\".raftsched.v1.SetAccessModeRequest\x1a#.raftsched.v1.SetAccessModeResponse\x12U\n\x0cListRefusals\x12!.raftsched.v1.ListRefusalsRequest\x1a\".raftsched.v1.ListRefusalsResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftsched.v1.access_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_ROLE']._serialized_start=1908
-  _globals['_ROLE']._serialized_end=2059
-  _globals['_ACCESSMODE']._serialized_start=2061
-  _globals['_ACCESSMODE']._serialized_end=2174
-  _globals['_GRANTKIND']._serialized_start=2176
-  _globals['_GRANTKIND']._serialized_end=2288
+  _globals['_ROLE']._serialized_start=1931
+  _globals['_ROLE']._serialized_end=2082
+  _globals['_ACCESSMODE']._serialized_start=2084
+  _globals['_ACCESSMODE']._serialized_end=2197
+  _globals['_GRANTKIND']._serialized_start=2199
+  _globals['_GRANTKIND']._serialized_end=2311
   _globals['_GRANT']._serialized_start=159
   _globals['_GRANT']._serialized_end=509
   _globals['_CREATEGRANTREQUEST']._serialized_start=512
-  _globals['_CREATEGRANTREQUEST']._serialized_end=799
-  _globals['_CREATEGRANTRESPONSE']._serialized_start=801
-  _globals['_CREATEGRANTRESPONSE']._serialized_end=888
-  _globals['_LISTGRANTSREQUEST']._serialized_start=890
-  _globals['_LISTGRANTSREQUEST']._serialized_end=1008
-  _globals['_LISTGRANTSRESPONSE']._serialized_start=1010
-  _globals['_LISTGRANTSRESPONSE']._serialized_end=1107
-  _globals['_REVOKEGRANTREQUEST']._serialized_start=1109
-  _globals['_REVOKEGRANTREQUEST']._serialized_end=1202
-  _globals['_REVOKEGRANTRESPONSE']._serialized_start=1204
-  _globals['_REVOKEGRANTRESPONSE']._serialized_end=1240
-  _globals['_WHOAMIREQUEST']._serialized_start=1242
-  _globals['_WHOAMIREQUEST']._serialized_end=1298
-  _globals['_WHOAMIRESPONSE']._serialized_start=1301
-  _globals['_WHOAMIRESPONSE']._serialized_end=1476
-  _globals['_SETACCESSMODEREQUEST']._serialized_start=1478
-  _globals['_SETACCESSMODEREQUEST']._serialized_end=1580
-  _globals['_SETACCESSMODERESPONSE']._serialized_start=1582
-  _globals['_SETACCESSMODERESPONSE']._serialized_end=1660
-  _globals['_LISTREFUSALSREQUEST']._serialized_start=1662
-  _globals['_LISTREFUSALSREQUEST']._serialized_end=1683
-  _globals['_REFUSAL']._serialized_start=1686
-  _globals['_REFUSAL']._serialized_end=1826
-  _globals['_LISTREFUSALSRESPONSE']._serialized_start=1828
-  _globals['_LISTREFUSALSRESPONSE']._serialized_end=1905
-  _globals['_ACCESSSERVICE']._serialized_start=2291
-  _globals['_ACCESSSERVICE']._serialized_end=2801
+  _globals['_CREATEGRANTREQUEST']._serialized_end=822
+  _globals['_CREATEGRANTRESPONSE']._serialized_start=824
+  _globals['_CREATEGRANTRESPONSE']._serialized_end=911
+  _globals['_LISTGRANTSREQUEST']._serialized_start=913
+  _globals['_LISTGRANTSREQUEST']._serialized_end=1031
+  _globals['_LISTGRANTSRESPONSE']._serialized_start=1033
+  _globals['_LISTGRANTSRESPONSE']._serialized_end=1130
+  _globals['_REVOKEGRANTREQUEST']._serialized_start=1132
+  _globals['_REVOKEGRANTREQUEST']._serialized_end=1225
+  _globals['_REVOKEGRANTRESPONSE']._serialized_start=1227
+  _globals['_REVOKEGRANTRESPONSE']._serialized_end=1263
+  _globals['_WHOAMIREQUEST']._serialized_start=1265
+  _globals['_WHOAMIREQUEST']._serialized_end=1321
+  _globals['_WHOAMIRESPONSE']._serialized_start=1324
+  _globals['_WHOAMIRESPONSE']._serialized_end=1499
+  _globals['_SETACCESSMODEREQUEST']._serialized_start=1501
+  _globals['_SETACCESSMODEREQUEST']._serialized_end=1603
+  _globals['_SETACCESSMODERESPONSE']._serialized_start=1605
+  _globals['_SETACCESSMODERESPONSE']._serialized_end=1683
+  _globals['_LISTREFUSALSREQUEST']._serialized_start=1685
+  _globals['_LISTREFUSALSREQUEST']._serialized_end=1706
+  _globals['_REFUSAL']._serialized_start=1709
+  _globals['_REFUSAL']._serialized_end=1849
+  _globals['_LISTREFUSALSRESPONSE']._serialized_start=1851
+  _globals['_LISTREFUSALSRESPONSE']._serialized_end=1928
+  _globals['_ACCESSSERVICE']._serialized_start=2314
+  _globals['_ACCESSSERVICE']._serialized_end=2824
 # @@protoc_insertion_point(module_scope)

@@ -40,7 +40,7 @@ COMMENTS = {
     'raftsched.v1.CreateGrantRequest.replace': 'If the name is taken, the new grant takes the old one\'s place in one step, and the old token is revoked. To replace the caller\'s own token, set token_sha256 or overlap too: otherwise a lost response loses the only valid token.\n\nThe new grant keeps the namespace, queues, lifetime, note and limits that the request leaves unset. A new token\'s lifetime counts from now. To lift a restriction, give "*" as the namespace or queue, or set never_expires.',
     'raftsched.v1.CreateGrantRequest.overlap': "With replace: the name's earlier tokens stay valid for at most this long, each with the role that it had. From 1 second to 366 days.",
     'raftsched.v1.CreateGrantRequest.reinstate': 'Accepts a token_sha256 although that token has been revoked or replaced.',
-    'raftsched.v1.CreateGrantRequest.never_expires': "With replace: the new grant does not keep the old one's lifetime.",
+    'raftsched.v1.CreateGrantRequest.never_expires': "With replace: the new grant does not keep the old one's lifetime. Set it in every replacement, even to false: a node before 3.0 would keep nothing of the old grant, and refuses a request with this field.",
     'raftsched.v1.CreateGrantResponse.token': 'The token that the node generated. It is returned only once, so it is empty in the response to a repeated request.',
     'raftsched.v1.ListGrantsRequest.namespace': 'Empty: all grants.',
     'raftsched.v1.RevokeGrantRequest.namespace': 'If set, the grant is revoked only if it belongs to this namespace.',

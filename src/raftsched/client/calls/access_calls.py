@@ -62,10 +62,9 @@ class AccessCalls(ClientPart):
         elif not isinstance(token, str) or not re.fullmatch(r"[!-~]{32,4096}", token):
             raise InvalidField("must be 32 to 4096 random ASCII characters without spaces", field="token")
         settings = {"name": name, "namespace": namespace, "note": note, "calls_per_s": calls_per_s, "streams": streams}
-        request = _request(GrantKind.TOKEN, role, queues, expires_in, settings)
+        request = _request(GrantKind.TOKEN, role, queues, expires_in, settings, replace=replace)
         request.request_id = self._request_id(None)
         request.token_sha256 = hashlib.sha256(token.encode()).hexdigest()
-        assign(request, "replace", replace)
         if reinstate or may_be_revoked:
             # A node of the previous release needs the explicit false.
             assign(request, "reinstate", reinstate)
@@ -96,11 +95,10 @@ class AccessCalls(ClientPart):
                 person "*" matches everyone who has no other grant.
         """
         settings = {"name": name, "namespace": namespace, "note": note, "calls_per_s": calls_per_s, "streams": streams}
-        request = _request(kind, role, queues, expires_in, settings)
+        request = _request(kind, role, queues, expires_in, settings, replace=replace)
         request.request_id = self._request_id(None)
         if request.grant.kind not in (access_pb2.GRANT_KIND_CERTIFICATE, access_pb2.GRANT_KIND_PERSON):
             raise InvalidField("must be CERTIFICATE or PERSON; create_token makes tokens", field="kind")
-        assign(request, "replace", replace)
         return access.grant_value((await self._mutate(lambda stubs: stubs.access.CreateGrant, request)).grant)
 
     def grants(self, *, namespace: str = "", page_size: int = 0, linearizable: bool = False) -> AsyncIterator[Grant]:
@@ -144,7 +142,7 @@ class AccessCalls(ClientPart):
 
 
 def _request(
-    kind: GrantKind, role: Role, queues: Sequence[str], expires_in: Lifetime, settings: dict[str, Any]
+    kind: GrantKind, role: Role, queues: Sequence[str], expires_in: Lifetime, settings: dict[str, Any], *, replace: bool
 ) -> access_pb2.CreateGrantRequest:
     grant = access_pb2.Grant(
         kind=f"GRANT_KIND_{member_name(GrantKind, kind, 'kind')}", role=f"ROLE_{member_name(Role, role, 'role')}"
@@ -153,8 +151,10 @@ def _request(
     for field, value in settings.items():
         assign(request.grant, field, value)
     extend(request.grant, "queues", queues)
-    if expires_in == "never":
-        request.never_expires = True
-    elif expires_in is not None:
+    assign(request, "replace", replace)
+    if replace or expires_in == "never":
+        # Even a false is sent, so that a node refuses the replacement if it would drop the old grant's restrictions.
+        request.never_expires = expires_in == "never"
+    if expires_in is not None and expires_in != "never":
         set_duration(request.expires_in, expires_in, "expires_in")
     return request

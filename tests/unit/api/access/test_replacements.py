@@ -12,6 +12,7 @@ from click.testing import CliRunner, Result
 from raftsched.api.core_gate import CoreGate
 from raftsched.cli.main import main
 from raftsched.client import Grant, GrantKind, Role
+from raftsched.client.calls.access_calls import AccessCalls
 from raftsched.client.errors import InvalidField, NameTaken, PermissionDenied
 from tests.unit.api.access.support import Teams
 from tests.unit.api.http.support import serving_http
@@ -37,6 +38,23 @@ async def run(teams: Teams, token: str, *words: str) -> Result:
 async def stored(teams: Teams, name: str = "x") -> Grant:
     (grant,) = [one async for one in teams.admin.grants(linearizable=True) if one.name == name]
     return grant
+
+
+async def test_a_replacement_has_a_field_that_a_node_before_3_0_refuses(
+    teams: Teams, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    has_field = []
+    mutate = AccessCalls._mutate
+
+    async def recorded(self: Any, method: Any, request: Any) -> Any:
+        has_field.append(request.HasField("never_expires"))
+        return await mutate(self, method, request)
+
+    monkeypatch.setattr(AccessCalls, "_mutate", recorded)
+    for replaces in (False, True):
+        await teams.admin.create_token("x", Role.VIEWER, replace=replaces)
+        await teams.admin.grant_role(GrantKind.PERSON, "ann", Role.VIEWER, replace=replaces)
+    assert has_field == [False, False, True, True]
 
 
 @pytest.mark.parametrize("way", ["sdk", "command", "rest"])
