@@ -3510,8 +3510,8 @@ type JobFilter struct {
 	Arguments map[string]string `protobuf:"bytes,26,rep,name=arguments,proto3" json:"arguments,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Job.last_run has failed, and waits for its retry. Use it instead of last_outcomes.
 	Retrying bool `protobuf:"varint,27,opt,name=retrying,proto3" json:"retrying,omitempty"`
-	// If set, `text`, `payload_contains` and `arguments` take the payload of a shell job for empty, except in these
-	// queues. The node sets it for a caller from whom commands are hidden.
+	// If set, `text`, `payload_contains` and `arguments` see only the hidden form of a shell job's payload, except in
+	// these queues. The node sets it for a caller from whom commands are hidden.
 	CommandQueues *QueueNames `protobuf:"bytes,28,opt,name=command_queues,json=commandQueues,proto3" json:"command_queues,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -207,7 +207,7 @@ COMMENTS = {
     'raftsched.v1.JobFilter.key': 'The exact job key, also of a job that has finished.',
     'raftsched.v1.JobFilter.arguments': 'The JSON payload must have all of these arguments, with exactly these values: order_id=4711 does not match 47110. A name is a path, such as "order.id", "items.0.sku" or "items.*.sku", and "0" is the first positional argument. The value 4711 matches that number and that string. In double quotes, a value is a JSON string, and matches only a string. Up to 10 arguments. The default order is NEWEST.',
     'raftsched.v1.JobFilter.retrying': 'Job.last_run has failed, and waits for its retry. Use it instead of last_outcomes.',
-    'raftsched.v1.JobFilter.command_queues': 'If set, `text`, `payload_contains` and `arguments` take the payload of a shell job for empty, except in these queues. The node sets it for a caller from whom commands are hidden.',
+    'raftsched.v1.JobFilter.command_queues': "If set, `text`, `payload_contains` and `arguments` see only the hidden form of a shell job's payload, except in these queues. The node sets it for a caller from whom commands are hidden.",
     'raftsched.v1.QueueNames': 'A list of queues, which may be present although it is empty.',
     'raftsched.v1.ListJobsResponse.next_page_token': 'Empty on the last page.',
     'raftsched.v1.CancelJobRequest.request_id': 'See PauseJobRequest.request_id.',

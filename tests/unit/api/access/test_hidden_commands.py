@@ -125,6 +125,14 @@ async def test_a_search_does_not_match_what_is_hidden(teams: Teams, where: dict[
     assert [one.id async for one in editor.list(state="PAUSED")] == [other.id]
 
 
+@pytest.mark.parametrize("where", [{"text": "make"}, {"payload_contains": "make …"}, {"arguments": {"hidden": True}}])
+async def test_a_search_matches_the_hidden_form(teams: Teams, where: dict[str, Any]) -> None:
+    commands, operator = len(await failed_commands(teams)), await teams.client(Role.OPERATOR)
+    assert len([one async for one in operator.list(**where)]) == commands
+    assert len([one async for one in operator.dead_letters(**where)]) == commands
+    assert SECRET not in repr(await operator.preview_bulk_action(BulkKind.PAUSE_JOBS, **where))
+
+
 async def test_a_hidden_form_cannot_take_the_place_of_the_command(teams: Teams) -> None:
     admin = teams.admin
     job = await admin.create("shell.run", name="db1/make", every=DAY, **SHELL)

@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 from itertools import count, islice
 
+from raftsched.inputs.shell_payloads import hidden_form
 from raftsched.model import payload_text
 from raftsched.model.handler_sets import SHELL_HANDLER
 from raftsched.model.payload_arguments import Arguments
@@ -16,10 +17,13 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import Table, View
 from raftsched.store.files import large_values
 from raftsched.store.jobs import job_table, key_rows, movable_payloads, payloads
+from raftsched.store.jobs.shell_commands import PAYLOAD_BYTES
 from raftsched.store.jobs.step_names import jobs_between_workflows, step_name
 from raftsched.v1 import execution_pb2, job_pb2
 
 Filter = job_pb2.JobFilter | execution_pb2.ExecutionFilter
+# A payload's table and key, and whether only its hidden form may be read.
+Source = tuple[Table, bytes, bool]
 
 TEXT_FIELDS = ("text", "payload_contains", "key")
 # Payloads up to this size are read in batches. A larger one is read on its own, in parts.
@@ -59,7 +63,22 @@ def place_of_payload(view: View, execution: int, execution_row: bytes) -> tuple[
     return view.tables.payloads, keys.NO_JOB if payloads.is_before_change(view, packed_job, execution) else packed_job
 
 
-def parts_of(view: View, table: Table, key: bytes) -> Iterator[bytes]:
+def is_hidden(view: View, wanted: Filter, profile: bytes) -> bool:
+    """Whether the filter may see only the hidden form of a payload with this profile."""
+    if not wanted.HasField("command_queues"):
+        return False
+    settings = get_profile(view, profile)
+    return settings.handler == SHELL_HANDLER and settings.queue not in wanted.command_queues.names
+
+
+def parts_of(view: View, table: Table, key: bytes, hidden: bool) -> Iterator[bytes]:
+    """Yields a payload in parts. With `hidden`, yields the hidden form that lists show for it."""
+    if hidden:
+        view.pace.give_way()
+        if beginning := view.get_part(table, key, 0, PAYLOAD_BYTES):
+            _on_parsed(view, min(len(beginning), _SMALL_BYTES))
+            yield hidden_form(beginning)
+        return
     for start in count(0, _PART_BYTES):
         view.pace.give_way()
         if not (part := view.get_part(table, key, start, start + _PART_BYTES)):
@@ -79,19 +98,17 @@ class Contents:
     """
 
     def __init__(self, view: View, wanted: Filter) -> None:
-        self._view, self._key = view, wanted.key
+        self._view, self._wanted, self._key = view, wanted, wanted.key
         self._text = payload_text.phrase_of(wanted.text) if wanted.text else None
         self._part = payload_text.phrase_of(wanted.payload_contains) if wanted.payload_contains else None
         self._arguments = Arguments(wanted.arguments, partial(_on_parsed, view)) if wanted.arguments else None
-        # Whether a payload has the arguments, by its table and key.
-        self._with_arguments: dict[tuple[Table, bytes], bool] = {}
-        # Whether `text` is in the handler, by profile, and whether a phrase is in a payload, by its table and key.
+        # Whether a payload has the arguments.
+        self._with_arguments: dict[Source, bool] = {}
+        # Whether `text` is in the handler, by profile, and whether a phrase is in a payload.
         self._in_handler: dict[bytes, bool] = {}
-        self._in_payload: dict[tuple[payload_text.Phrase, Table, bytes], bool] = {}
+        self._in_payload: dict[tuple[payload_text.Phrase, Source], bool] = {}
         # A range of job ids that belong to no workflow.
         self._no_steps = range(0)
-        # The queues whose shell commands are searched, or None for all.
-        self._command_queues = {*wanted.command_queues.names} if wanted.HasField("command_queues") else None
 
     @property
     def reads_rows(self) -> bool:
@@ -141,20 +158,17 @@ class Contents:
             jobs = self._with_payload(self._text.is_in_payload, jobs) | titled
         return jobs
 
-    def _matches(self, packed_job: bytes, job_row: bytes, profile: bytes, payload: tuple[Table, bytes]) -> bool:
-        if self._command_queues is not None:
-            settings = get_profile(self._view, profile)
-            if settings.handler == SHELL_HANDLER and settings.queue not in self._command_queues:
-                payload = self._view.tables.payloads, keys.NO_JOB
-        if not self._with_key([packed_job]) or (self._part and not self._is_in_payload(self._part, *payload)):
+    def _matches(self, packed_job: bytes, job_row: bytes, profile: bytes, place: tuple[Table, bytes]) -> bool:
+        payload = *place, is_hidden(self._view, self._wanted, profile)
+        if not self._with_key([packed_job]) or (self._part and not self._is_in_payload(self._part, payload)):
             return False
-        if self._arguments and not self._has_arguments(self._arguments, *payload):
+        if self._arguments and not self._has_arguments(self._arguments, payload):
             return False
         return (
             self._text is None
             or self._is_in_handler(profile)
             or bool(self._titled(self._text, {packed_job: job_row}))
-            or self._is_in_payload(self._text, *payload)
+            or self._is_in_payload(self._text, payload)
         )
 
     def _with_key(self, jobs: Collection[bytes]) -> Collection[bytes]:
@@ -163,7 +177,7 @@ class Contents:
         return [job for job, key in key_rows.texts_of(self._view, jobs) if key == self._key]
 
     def _with_payload(self, is_in: Callable[[bytes], bool], jobs: Iterable[bytes]) -> set[bytes]:
-        """Returns the jobs whose payload passes `is_in`, or is not small."""
+        """Returns the jobs whose payload passes `is_in`, is not small, or may be a command that is hidden."""
         cursor = large_values.of(self._view.cursor(self._view.tables.payloads))
         matching, unread = set(), iter(jobs)
         while some := list(islice(unread, _BATCH_JOBS)):
@@ -171,6 +185,8 @@ class Contents:
             found = cursor.get_small(some, _SMALL_BYTES)
             self._view.read_bytes += sum([len(payload) for _, payload in found if payload])
             matching |= {job for job, payload in found if payload is None or is_in(payload)}
+            if self._wanted.HasField("command_queues"):
+                matching |= {job for job, payload in found if payload and b'"command"' in payload}
         return matching
 
     def _titled(self, text: payload_text.Phrase, job_rows: Mapping[bytes, bytes]) -> set[bytes]:
@@ -196,12 +212,12 @@ class Contents:
             self._in_handler[profile] = known
         return known
 
-    def _is_in_payload(self, phrase: payload_text.Phrase, table: Table, key: bytes) -> bool:
-        if (known := self._in_payload.get((phrase, table, key))) is None:
-            known = self._in_payload[phrase, table, key] = phrase.is_in_parts(parts_of(self._view, table, key))
+    def _is_in_payload(self, phrase: payload_text.Phrase, payload: Source) -> bool:
+        if (known := self._in_payload.get((phrase, payload))) is None:
+            known = self._in_payload[phrase, payload] = phrase.is_in_parts(parts_of(self._view, *payload))
         return known
 
-    def _has_arguments(self, arguments: Arguments, table: Table, key: bytes) -> bool:
-        if (known := self._with_arguments.get((table, key))) is None:
-            known = self._with_arguments[table, key] = arguments.are_in(b"".join(parts_of(self._view, table, key)))
+    def _has_arguments(self, arguments: Arguments, payload: Source) -> bool:
+        if (known := self._with_arguments.get(payload)) is None:
+            known = self._with_arguments[payload] = arguments.are_in(b"".join(parts_of(self._view, *payload)))
         return known

@@ -7,7 +7,7 @@ the excerpt also has the error.
 from raftsched.model.failure_groups import error_line
 from raftsched.model.payload_text import Phrase, phrase_of
 from raftsched.state.queries.jobs import get_profile
-from raftsched.state.queries.search.contents import Filter, parts_of, place_of_payload
+from raftsched.state.queries.search.contents import Filter, Source, is_hidden, parts_of, place_of_payload
 from raftsched.store import keys, rows
 from raftsched.store.environment import Table, View
 from raftsched.store.executions.failures import error_of
@@ -23,11 +23,11 @@ class Excerpts:
     """Finds the excerpts of items that match the filter. An excerpt is empty without a substring or a group."""
 
     def __init__(self, view: View, wanted: Filter) -> None:
-        self._view = view
+        self._view, self._wanted = view, wanted
         self._phrases = {field: phrase_of(text) for field in _FIELDS if (text := getattr(wanted, field, ""))}
         self._has_group = bool(getattr(wanted, "failure_group", ""))
-        # By phrase, table and key. The executions of a job usually share its payload.
-        self._in_payload: dict[tuple[Phrase, Table, bytes], str] = {}
+        # By phrase and payload. The executions of a job usually share its payload.
+        self._in_payload: dict[tuple[Phrase, Source], str] = {}
         # The cost of each item.
         self.cost = _COST * (len(self._phrases) + self._has_group)
 
@@ -41,7 +41,8 @@ class Excerpts:
         payload, error = place_of_payload(self._view, execution, execution_row), error_of(execution_row)
         return self._joined(execution_row[rows.EXECUTION_JOB], execution_row[rows.EXECUTION_PROFILE], payload, error)
 
-    def _joined(self, packed_job: bytes, profile: bytes, payload: tuple[Table, bytes], error: str) -> str:
+    def _joined(self, packed_job: bytes, profile: bytes, place: tuple[Table, bytes], error: str) -> str:
+        payload = *place, is_hidden(self._view, self._wanted, profile)
         found = []
         for field, phrase in self._phrases.items():
             if field == "error_contains":
@@ -49,11 +50,11 @@ class Excerpts:
             elif field == "name_contains":
                 found.append(self._of_name(phrase, packed_job))
             elif field == "payload_contains":
-                found.append(self._of_payload(phrase, *payload))
+                found.append(self._of_payload(phrase, payload))
             else:
                 found.append(
                     phrase.excerpt(get_profile(self._view, profile).handler)
-                    or self._of_payload(phrase, *payload)
+                    or self._of_payload(phrase, payload)
                     or phrase.excerpt(key_rows.of_job(self._view, packed_job).text)
                     or self._of_name(phrase, packed_job)
                 )
@@ -70,7 +71,7 @@ class Excerpts:
             return ""
         return phrase.excerpt(step.title) or phrase.excerpt(step.title.replace(" / ", "/"))
 
-    def _of_payload(self, phrase: Phrase, table: Table, key: bytes) -> str:
-        if (known := self._in_payload.get((phrase, table, key))) is None:
-            known = self._in_payload[phrase, table, key] = phrase.excerpt_of_parts(parts_of(self._view, table, key))
+    def _of_payload(self, phrase: Phrase, payload: Source) -> str:
+        if (known := self._in_payload.get((phrase, payload))) is None:
+            known = self._in_payload[phrase, payload] = phrase.excerpt_of_parts(parts_of(self._view, *payload))
         return known
