@@ -3,10 +3,16 @@
 import base64
 import json
 from dataclasses import dataclass
+from typing import Annotated, Any
+from uuid import UUID
 
+import pydantic
 import pytest
 
+from raftsched.api.alerts.redaction import Redactor
+from raftsched.api.children import shown_errors
 from raftsched.api.executions import dedup_service
+from raftsched.cli.worker.payload_secrets import secrets_of
 from raftsched.cli.worker.shell_process import CommandResult
 from raftsched.client.flows.step_errors import rebuilt_error, stored_error
 from raftsched.common import masking
@@ -38,6 +44,12 @@ FORMS = [
     "redis-cli -a {} save",
     "curl -su ann:{} example.org",
 ]
+# Here even a value that could be a word is a secret.
+NAMED = [
+    *(f"+ {name}={{}} make" for name in ("DBPASS", "API_KEY_PROD", "PASS", "PASSWORD_DB", "DB_CREDENTIALS")),
+    *("SMTP_AUTH={}", "KEY={}", "dbpass={}", "tool --password {} up", "tool --pass {}"),
+    *("password: {}", "login with password: '{} horse'", "db_password = {}"),
+]
 HARMLESS = [
     "SORT_KEY=name report --auth kerberos --key=2,3n",
     "https://example.org/?key=daily&page_token=Cg8x9abcdef&sort_key=name&monkey=a1b2c3d4",
@@ -51,6 +63,13 @@ HARMLESS = [
     "mysql --port 3306; mkdir -p /a; curl -s http://h:8080/a",
     "give a password=word pair",
     "Unexpected token '<'; 12 passed",
+    "tests_pass=120 PASS=12, S3_KEY=reports/2024q1.csv /get?key=invoice2024.pdf gpg --key backup2024.pem",
+    "PARTITION_KEY: tenant42a not found",
+    "secret: db-creds-v2 not found",
+    "Unexpected token: }",
+    "{'token': 'USDC'}",
+    '{"password": "This field is required."}',
+    "PASS: test_v2x\nBYPASS=cache PASSWORD_DB_FILE=pw.txt psql --no-password shop",
 ]
 
 
@@ -63,6 +82,39 @@ def test_a_secret_is_masked_once_wherever_its_text_is_cut(form: str) -> None:
         stream = masking.TextMask()
         pieces = [stream.feed(text[at : at + size]) for at in range(0, len(text), size)]
         assert "".join(pieces) + stream.feed("", is_last=True) == masked
+
+
+@pytest.mark.parametrize("form", NAMED)
+def test_a_word_after_a_secrets_name_is_masked(form: str) -> None:
+    text, stream = form.format("swordfish"), masking.TextMask()
+    streamed = "".join(map(stream.feed, text)) + stream.feed("", is_last=True)
+    assert streamed == masking.mask(text) == form.format("***").replace(" horse", "")
+
+
+def test_a_variables_value_is_masked_with_its_punctuation() -> None:
+    assert masking.mask("PASSWORD=p(ss)w0rd&x9 make") == "PASSWORD=*** make"
+
+
+@pytest.mark.parametrize("form", [*NAMED, "TOKEN={}", "sort_key={}", "--auth {}", "?key={}", "X-Api-Key: {} sent"])
+def test_an_alert_masks_a_hinted_value_of_its_text_or_payload(form: str) -> None:
+    text = form.format("swordfish").replace(" horse", "")
+    assert "swordfish" not in Redactor(b"").mask(text)
+    assert Redactor(json.dumps({"command": text}).encode()).mask("bad swordfish") == "bad ***"
+
+
+def test_an_error_loses_a_named_value_where_it_recurs() -> None:
+    output = b"+ DBPASS=swordfish\n+ login swordfish"
+    failure = worker_pb2.Failure(execution_id=1, error=output.decode())
+    worker_messages.fail_commands(fail := worker_pb2.Fail(failures=[failure]))
+    for error in (CommandResult(1, output, len(output)).describe(), fail.failures[0].error):
+        assert error.endswith("+ DBPASS=***\n+ login ***")
+
+
+def test_a_commands_output_loses_the_secrets_of_its_payload() -> None:
+    env = {"DBPASS": "swordfish", "S3_KEY": "reports/a.csv", "URL": "postgres://a:marlin@db", "PASS": "a"}
+    secrets = secrets_of("tool --api-key haddock --pass 'red herring' --key name", env, "password: flounder\n")
+    output = b"+ login swordfish marlin haddock red herring flounder name reports/a.csv"
+    assert masking.StreamMask(secrets).feed(output, is_last=True) == b"+ login *** *** *** *** *** name reports/a.csv"
 
 
 @pytest.mark.parametrize("token", ["ghp_" + KEY, "AKIA" + KEY.upper(), f"eyJ{KEY}.{KEY}.{KEY}"])
@@ -93,14 +145,16 @@ def test_the_node_masks_what_a_worker_reports() -> None:
     assert command.SerializeToString().count(b"api_key=***") == 4
 
 
-def test_the_node_masks_a_steps_error_and_keeps_its_json() -> None:
+def test_the_node_stores_the_details_of_a_steps_error_and_masks_them_for_readers() -> None:
     def details(secret: str) -> dict[str, object]:
         url = FORMS[0].format(secret)
-        return {"text": url, "bytes": base64.b64encode(url.encode()).decode(), "password": secret, "n": 1.5}
+        return {"text": url, "bytes": base64.b64encode(url.encode()).decode(), "password": [secret], "n": 1.5}
 
     error = child_pb2.StepError(message=FORMS[0].format(KEY), details=json.dumps(details(KEY)).encode())
     dedup_service._mask(error)
-    assert (error.message, json.loads(error.details)) == (FORMS[0].format("***"), details("***"))
+    assert (error.message, json.loads(error.details)) == (FORMS[0].format("***"), details(KEY))
+    shown_errors.mask_errors([entry := child_pb2.JournalEntry(error=error)])
+    assert json.loads(entry.error.details) == details("***")
 
 
 @dataclass
@@ -109,10 +163,38 @@ class Request:
     body: bytes
 
 
-def test_a_steps_error_keeps_no_secret_in_nested_bytes_or_under_a_secrets_name() -> None:
+@dataclass(frozen=True)
+class Login:
+    token: UUID
+    url: Annotated[str, pydantic.Field(pattern="^[^*]*$")]
+
+
+class LoginModel(pydantic.BaseModel):
+    token: UUID
+    url: Annotated[str, pydantic.Field(pattern="^[^*]*$")]
+
+
+def remembered(**attributes: object) -> dict[str, Any]:
     error = ConnectionError("refused")
-    vars(error).update(request=Request(f"postgresql://shop:{KEY}@db".encode(), b"\xff\0 kept"), api_key=KEY)
-    assert vars(rebuilt_error(stored_error(error))) == {
-        "request": Request(b"postgresql://shop:***@db", b"\xff\0 kept"),
-        "api_key": "***",
-    }
+    vars(error).update(attributes)
+    return vars(rebuilt_error(stored_error(error)))
+
+
+def test_a_steps_error_keeps_no_password_in_nested_bytes() -> None:
+    request = Request(f"postgresql://shop:{KEY}@db".encode(), b"\xff\0 kept")
+    assert remembered(request=request) == {"request": Request(b"postgresql://shop:***@db", b"\xff\0 kept")}
+
+
+def test_a_steps_error_keeps_the_data_that_a_flow_reads_back() -> None:
+    url = f"https://example.org/?key={KEY}"
+    data = {"next_token": KEY, "body": b'{"mfa_token": "%s"}' % KEY.encode(), "where": {"S3_KEY": KEY, "url": url}}
+    assert remembered(**data, login=Login(UUID(int=1 << 127), url)) == {**data, "login": Login(UUID(int=1 << 127), url)}
+    rebuilt = rebuilt_error(stored := stored_error(ValueError("moved", {"url": url})))
+    assert (type(rebuilt), rebuilt.args, KEY in stored.message) == (ValueError, ("moved", {"url": url}), False)
+    assert KEY.encode() not in stored_error(ValueError(f"503 for {url}")).SerializeToString()
+
+
+@pytest.mark.parametrize("kind", [Login, LoginModel])
+def test_a_masked_field_leaves_the_other_fields_readable(kind: Any) -> None:
+    login = remembered(login=kind(token=UUID(int=7), url=f"postgresql://shop:{KEY}@db"))["login"]
+    assert (type(login), login.token, login.url) == (kind, UUID(int=7), "postgresql://shop:***@db")

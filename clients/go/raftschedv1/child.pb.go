@@ -1793,7 +1793,8 @@ type StepError struct {
 	Message string `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
 	// Up to 200 characters.
 	ErrorClass string `protobuf:"bytes,2,opt,name=error_class,json=errorClass,proto3" json:"error_class,omitempty"`
-	// Up to 16 KiB of JSON from which the SDK rebuilds the error in later runs. The cluster does not read it.
+	// Up to 16 KiB of JSON from which the SDK rebuilds the error in later runs. It is stored as it is. GetJournal masks
+	// its secrets, except for a worker of the execution's queue that gives GetJournalRequest.token.
 	Details       []byte `protobuf:"bytes,3,opt,name=details,proto3" json:"details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -44,6 +44,9 @@ _ANY_BASE64 = re.compile(r"[A-Za-z0-9+/_-]{8,}+={0,2}")
 _PUBLIC_HEADER = re.compile(r"accept(-.*)?|content-.*|host|user-agent", re.IGNORECASE)
 # `TextMask` holds back at most this many characters. An RSA key of 16,384 bits has about 13,000.
 LONGEST_SECRET = 16 * 1024
+# A shorter value than this may be a part of ordinary words. Only so many values are masked without their names,
+# because each costs a pass over the text.
+SHORTEST_VALUE, MOST_VALUES = 4, 100
 # `TextMask` looks this far back for a secret's label or public prefix.
 _LONGEST_LABEL = 256
 # An escape, such as "%25E2%2582%25AC", has at most this many characters.
@@ -128,21 +131,26 @@ def register_headers(setting: str, headers: Mapping[str, str]) -> None:
     _add(setting, (spelling for header in private for spelling in _header_spellings(*header)))
 
 
-def mask(text: str) -> str:
-    """Returns the text with MASK in place of each secret."""
-    return _masked(text, _found_in(text))
+def mask(text: str, *, everywhere: bool = False) -> str:
+    """Returns the text with MASK in place of each secret.
+
+    With `everywhere`, a value that follows a secret's name is also masked where it recurs. Errors need that, because
+    an alert that quotes the masked error can no longer tell that "hunter2" is the value of "DBPASS=***".
+    """
+    return _masked(text, _found_in(text), everywhere)
 
 
-def mask_strong(text: str) -> str:
+def mask_strong(text: str, *, everywhere: bool = False) -> str:
     """Like `mask`, for a response that may quote the caller's own input. It masks only unguessable secrets.
 
     Otherwise a caller could test guesses of a weak password, by looking at which of them come back masked.
     """
-    return _masked(text, [one for one in _found_in(text) if len(one.text) >= _STRONG_LENGTH and not one.label])
+    strong = [one for one in _found_in(text) if len(one.text) >= _STRONG_LENGTH and not one.label]
+    return _masked(text, strong, everywhere)
 
 
-def mask_result(text: str) -> str:
-    """Like `mask`, for a command's result. A downstream job may need a signed URL or a key in it, so those stay."""
+def mask_data(text: str) -> str:
+    """Like `mask`, for data that a program reads, such as a command's result. A signed URL or a key in it stays."""
     return _replaced(text, _spans(text, _found_in(text), only_exact=True))
 
 
@@ -153,20 +161,23 @@ def mask_value(name: str, value: str, hide: Callable[[str], str] = mask) -> str:
     return MASK if name and len(label) in starts else masked
 
 
-def mask_document(plain: object, hide: Callable[[str], str] = mask, name: str = "") -> object:
-    """Applies `hide` to all text in the value of a JSON document, including bytes that it has as Base64."""
+def mask_document(plain: object, hide: Callable[[str, str], str], name: str = "") -> object:
+    """Applies `hide` to all text in the value of a JSON document, including bytes that it has as Base64.
+
+    `hide` gets the name of the text's field, or "", and the text.
+    """
     if isinstance(plain, dict):
-        return {hide(key): mask_document(value, hide, key) for key, value in plain.items()}
+        return {hide("", key): mask_document(value, hide, key) for key, value in plain.items()}
     if isinstance(plain, list):
-        return [mask_document(item, hide) for item in plain]
+        return [mask_document(item, hide, name) for item in plain]
     if not isinstance(plain, str):
         return plain
-    if len(plain) % 4 == 0 and _ANY_BASE64.fullmatch(plain):
+    if (masked := hide(name, plain)) == plain and len(plain) % 4 == 0 and _ANY_BASE64.fullmatch(plain):
         text = base64.urlsafe_b64decode(plain).decode(errors="surrogateescape")
-        if (masked := hide(text)) != text:
+        if (masked_text := hide("", text)) != text:
             encode = base64.b64encode if "+" in plain or "/" in plain else base64.urlsafe_b64encode
-            return encode(masked.encode(errors="surrogateescape")).decode()
-    return mask_value(name, plain, hide) if name else hide(plain)
+            return encode(masked_text.encode(errors="surrogateescape")).decode()
+    return masked
 
 
 def written_forms(secret: str) -> set[bytes]:
@@ -322,9 +333,17 @@ def _found_in(text: str) -> list[_Spelling]:
     return [spelling for spelling in _registered_spellings() if spelling.literal in text]
 
 
-def _masked(text: str, found: list[_Spelling]) -> str:
+def _masked(text: str, found: list[_Spelling], everywhere: bool) -> str:
     # Everything is located before anything is replaced, because secrets and labels may overlap.
-    return _replaced(text, _spans(text, found))
+    spans = _spans(text, found)
+    if everywhere and spans:
+        # The other secrets may be ordinary words, such as the password in "postgres://postgres:postgres@db".
+        named = sorted({*spans} - {*_spans(text, found, only_exact=True)}, reverse=True)
+        values = [*dict.fromkeys(text[start:end] for start, end in named if end - start <= _LONGEST_LABEL)]
+        for value in values[:MOST_VALUES]:
+            pattern = re.escape(value) if len(value) >= SHORTEST_VALUE else rf"(?<!\w){re.escape(value)}(?!\w)"
+            spans += (match.span() for match in re.finditer(pattern, text))
+    return _replaced(text, sorted(spans))
 
 
 def _spans(text: str, found: list[_Spelling], *, only_exact: bool = False) -> list[tuple[int, int]]:

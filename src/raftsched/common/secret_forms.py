@@ -2,6 +2,9 @@
 
 A form's last group that has matched is the secret. A form must leave source code, prose and the structure of JSON as
 they are. Whatever it may scan without matching has a bound, so that masking takes linear time.
+
+The list has three grades. Data that programs read loses only the *exact* forms. Text that is stored or logged loses the
+further forms too. An alert, which is only a copy and leaves the cluster, also loses whatever has a *hint* of a secret.
 """
 
 import re
@@ -69,23 +72,46 @@ UNFINISHED_FORMS = (
         re.compile(r"(-----BEGIN [A-Z ]*PRIVATE KEY-----[\w\s+/=\\]*(?:-{1,5}(?:E[A-Z ]*-{0,4})?)?)\Z"),
     ),
 )
-# The end of a name whose value is a secret. A number after "token" is a fencing token, and a page's token is a cursor.
+# These endings say where, whose or of what kind a secret is.
+_ABOUT = "file|path|dir|[_-](?:command|cmd|id|stdin|user|host|port|sock|type|size|length|age|expiry|ttl)"
+_PASSWORD = r"(?i:pass(?:w(?:or)?d|phrase))"
+_KEY = (
+    r"(?i:(?:api|access|private|secret|signing|encryption|license|auth|account|master|app|client|subscription)[_-]?key)"
+)
+# In an upper-case variable, the telling word may be anywhere, as in PASSWORD_DB. "PASS: test_a" is a test's report.
+_VARIABLE = (
+    r"(?:(?:PASS(?<!BYPASS)(?<!COMPASS)(?:W(?:OR)?D|PHRASE)?|SECRET|TOKEN(?<!PAGE_TOKEN)(?=_)|CREDENTIALS?"
+    rf"""|(?=[A-Z]){_KEY})(?:_[A-Z0-9]{{1,20}}+){{0,4}}(?<!\bPASS)|AUTH|PASS(?=[="'\\])(?<!BYPASS)(?<!COMPASS)"""
+    r"|KEY(?<![\w-]KEY)(?==))"
+)
+# The end of a name whose value is a secret. A number after "token" is a fencing token, a token of a few characters is a
+# symbol, and a page's token is a cursor.
 _NAME = (
-    r"(?i:pass(?:w(?:or)?d|phrase)|secret(?:_key_base)?|[_-](?:pass|pwd?)"
-    r"|(?:api|access|private|secret|signing|encryption|license|auth|account|master|app|client|subscription)[_-]?key"
-    r"""|token(?<!page_token)(?<!pagetoken)(?![\\"' :=]{1,8}+[0-9]{1,20}+(?![\w:-])))"""
+    rf"""(?:(?![A-Z0-9_]{{0,60}}?(?i:{_ABOUT})\b){_VARIABLE}|{_PASSWORD}|{_KEY}"""
+    r"""|(?i:secret(?:_key_base)?|[_-](?:pass|pwd?)|(?:\b|db)pass(?=[="'\\])|token(?<!page_token)(?<!pagetoken)"""
+    r"""(?![\\"' :=]{1,8}+(?:[0-9]{1,20}+(?![\w:-])|\w{1,5}+\\*+["']))))"""
 )
-_NAME_PARTS = "pass", "pw", "secret", "key", "token"
-# A variable, a placeholder, a switch, or a value that is masked already.
-_NO_SECRET = r"(?![$`<{(\[*%=…-]|\.\.|(?i:true|false|none|null|nil|undefined|yes|no|on|off)\b)"
+# Lets a search pass quickly over the characters with which no name begins.
+_NAME = rf"(?=[ACDEKLMPSTacdelmpst_-])(?=(?i:pa|se|to|cr|a[cpu]|pr|si|en|li|ma|cl|su|ke|db|[_-]p)){_NAME}"
+_NAME_PARTS = "pass", "pw", "secret", "key", "token", "credential", "auth"
 _BARE = r"""[^\s"'\\&;|,)<>]"""
-# Where the name alone says too little, the value must have a letter beside a digit, and must not be a call or a path.
-_RANDOM = (
-    rf"{_NO_SECRET}(?![/~]|[\w.]{{1,60}}+[(\[])(?={_BARE}{{0,60}}?(?:[A-Za-z][0-9]|[0-9][A-Za-z]))({_BARE}{{6,}}+)"
+# A variable, a placeholder, a switch, a count, or a value that is masked already.
+_NO_SECRET = (
+    r"(?![$`<{(\[*%=…-]|\.\.|(?i:true|false|none|null|nil|undefined|yes|no|on|off)\b"
+    r"""|[0-9]{1,3}+[,;)]?(?![^\s"'\\]))"""
 )
+_NO_CALL = r"(?![\w.]{1,60}+[(\[])"
+# Where the name alone says too little, the value must have a letter beside a digit, and must not be a call or a path.
+_RANDOM = rf"{_NO_SECRET}(?![/~]){_NO_CALL}(?={_BARE}{{0,60}}?(?:[A-Za-z][0-9]|[0-9][A-Za-z]))({_BARE}{{6,}}+)"
+# Many a key names a file or a row. That is clear from a file's extension, or from a short value within a sentence.
+_ANY_KEY = (
+    rf"(?![\w./-]{{1,200}}\.[a-z]{{2,4}}(?!{_BARE}))(?!(?<=: ){_BARE}{{1,15}}+ [a-z]++ [a-z])"
+    rf"(?:{_RANDOM}|([A-Za-z]{{16,}}+)(?!{_BARE}))"
+)
+_NO_SENTENCE = r"""(?![A-Z][a-z]{0,20}+(?: [a-z0-9]{1,20}+,?){2,30}\.\\*+["'])"""
 _QUOTED = (
-    rf"""b?\\{{0,4}}+(?:"{_NO_SECRET}(?![\s,}}\]])((?:[^"\\\n]|\\++[^"\n])++)"""
-    rf"""|'{_NO_SECRET}(?![\s,}}\]])((?:[^'"\\\n]|\\++[^'"\n])++))"""
+    rf"""b?\\{{0,4}}+(?:"{_NO_SECRET}{_NO_SENTENCE}(?![\s,}}\]])((?:[^"\\\n]|\\++[^"\n])++)"""
+    rf"""|'{_NO_SECRET}{_NO_SENTENCE}(?![\s,}}\]])((?:[^'"\\\n]|\\++[^'"\n])++))"""
 )
 _WORD = rf"(?:{_QUOTED}|{_NO_SECRET}({_BARE}++))"
 _COLON = r"""\\{0,4}+["']? ?[:=] ?"""
@@ -114,17 +140,34 @@ _WEBHOOK = r"(?:hooks\.slack\.com/services|/api/webhooks)/"
 # The further forms. The text must contain one of the literal parts, in any case.
 _FORMS = (
     (("://",), r"https?://([\w-]{16,1000}+)(?::[^\s/@]{0,100}+)?@"),
-    (("?", "&", r"\u0026"), rf"{_IN_QUERY}(?:{_QUERY_NAME}={_NO_SECRET}({_BARE}++)|(?i:key)={_RANDOM})"),
+    (
+        ("?", "&", r"\u0026"),
+        rf"{_IN_QUERY}(?:{_QUERY_NAME}={_NO_SECRET}({_BARE}++(?:\)\w{_BARE}*+)*)|(?i:key)={_ANY_KEY})",
+    ),
     (("hooks",), rf"{_WEBHOOK}([\w/-]++)"),
     (
         _NAME_PARTS,
         # Quotes, then a variable, and last what may also be prose or code: "token: expired", "f(password=word)".
         rf"""{_NAME}(?:(?:\\{{0,4}}+["'] ?[:=]| ?=) ?{_QUOTED}"""
         rf"|(?<!oken)(?!(?<=[a-z])=[a-z]{{1,5}}+(?!\S))={_NO_SECRET}(?![\w.]{{1,60}}+[,()\[])({_BARE}++)"
-        rf"""|{_COLON}(?:\\{{0,4}}+["'])?{_RANDOM})""",
+        rf"""|(?:(?<!\bsecret)|(?!: {_BARE}{{1,15}}+ [a-z]++ [a-z])){_COLON}(?:\\{{0,4}}+["'])?{_RANDOM})""",
     ),
-    (("_key",), rf"""_KEY{_COLON}(?:\\{{0,4}}+["'])?{_RANDOM}"""),
-    (("--",), rf"{_OPTION}[ =](?:{_RANDOM}|(?<!-key[ =]){_QUOTED})"),
+    # The shell's word, which may have any punctuation.
+    (_NAME_PARTS, rf"""{_NAME}(?<=[A-Z0-9])={_NO_SECRET}([^\s"'\\;]*[^\s"'\\;,)])"""),
+    # A whole line of YAML or INI. An indented assignment is source code.
+    (
+        _NAME_PARTS,
+        rf"(?m)^(?:[ \t+-]{{0,40}}+[\w.-]{{0,60}}?{_NAME}:|[\w.-]{{0,60}}?{_NAME} =)[ \t]{{1,40}}+"
+        rf"""(?:{_QUOTED}|{_NO_SECRET}{_NO_CALL}(?!["'/~])(\S{{4,}}+)(?=[ \t\r]*+$))""",
+    ),
+    (("pass",), rf"{_PASSWORD}: {_QUOTED}"),
+    (("_key",), rf"""_KEY{_COLON}(?:\\{{0,4}}+["'])?{_ANY_KEY}"""),
+    (("--",), rf"{_OPTION}[ =](?:(?<=--key[ =]){_ANY_KEY}|(?<!--key[ =])(?:{_RANDOM}|{_QUOTED}))"),
+    (
+        ("pass",),
+        rf"--(?<![\w-]--)(?!no-|ask-)(?:[\w-]{{0,40}}?-)?(?:{_PASSWORD}|pass)[ =]"
+        rf"""{_NO_SECRET}([^\s"'\\;]++)""",
+    ),
     (
         ("authorization",),
         rf"""(?i:authorization){_COLON}b?\\{{0,4}}+["']?"""
@@ -143,11 +186,42 @@ _FORMS = (
 _FORMS_BY_PART = {part: [form for parts, form in _FORMS if part in parts] for parts, _ in _FORMS for part in parts}
 # What precedes or begins the secret of each of those forms, if the end of the text may cut that secret.
 _OPENING = (
-    rf"(?:(?:{_NAME}|_KEY|(?i:token)){_COLON}|{_IN_QUERY}(?:{_QUERY_NAME}|(?i:key))=|(?:{_OPTION}|--token)[ =]"
+    rf"(?:(?:{_NAME}|_KEY|(?i:token)){_COLON}|{_IN_QUERY}(?:{_QUERY_NAME}|(?i:key))=|(?:{_OPTION}|--token|--pass)[ =]"
     rf"|(?i:bearer) |{_WEBHOOK}|\b(?={'|'.join(_PREFIXES)}|A[KS]IA|eyJ))"
-    r"""(?=\S*+\Z|b?\\*+["'][^"']*+\Z)"""
+    r"""(?=\S*+\Z|(?<=[:=] )[ \t]*+\S*+[ \t]*+\Z|(?<=: )\S++ [a-z]++ ?\Z|b?\\*+["'][^"']*+\Z)"""
     rf"|(?i:authorization){_COLON}(?=\S*+ ?\S*+\Z)|(?:{'|'.join(_PROGRAMS)})[\w.-]{{0,20}}+ (?=[^\n]{{0,200}}?-)"
     r"|https?://(?=[\w-]*+(?::[^\s/@]*+)?\Z)"
+)
+# A name with a hint of a secret, unless it is about one, switches a prompt on or off, or is the shell's own.
+_HINTING_NAME = (
+    r"(?i)passw(?:or)?d|passphrase|(?<!by)(?<!com)pass(?![a-z])|pwd?$|(?<![a-z])(?:pwd?|auth)(?![a-z])|auth$"
+    r"|secret|token(?!i[sz])|credential|webhook|(?:api|access|private)key|[_.-]keys?(?![a-z])|(?-i:^KEY(?![A-Z]))"
+)
+_HARMLESS_NAME = rf"(?i:{_ABOUT})\Z|\A(?:(?:OLD)?PWD\Z|--no-|--ask-)"
+# A path, a switch, or a value that is masked already.
+_HARMLESS_VALUE = r"~?(?:/[a-z0-9_.-]++){2,}|(?i:true|false|yes|no|none|on|off)|[0-9]?|\*++"
+_NAMED_VALUES = (
+    # NAME=value, "name": "value" and --name value. The lookahead lets a value contain a further assignment.
+    r"""(?<![\w-])(?:(--[\w-]{1,100}+)[ \t]++|([\w-]{1,100}+)(?:=|["'][ \t]*+:[ \t]*+))"""
+    r"""(?=("[^"\n]{1,500}+"|'[^'\n]{1,500}+'|[^\s"'&;,|$`-][^\s"'&;,|]{0,500}+))""",
+    # A whole line of YAML or INI.
+    r"""(?m)^[ \t+-]*+([\w.-]{1,100}+)[ \t]*+[:=][ \t]*+("[^"\n]++"|'[^'\n]++'|[^\s"'$`]\S*+)[ \t]*+$""",
+)
+# One word of a shell command, with its quotes. An unclosed quote reaches to the end of the line.
+_SHELL_WORD = r"""(?:\\.|"(?:\\.|[^"\\\n])*+"?|'[^'\n]*+'?|[^\s"'\\;&|<>()])++"""
+_ANY_ARGUMENTS = r"[^\s|;&]{0,20}+(?=\s)(?:[^\n|;&]|&(?=\w)){0,300}?"
+# The places in which any value is a hint. The only group is that value, with its quotes.
+_HINTING_PLACES = (
+    rf"://[^\s/:@?]*+:{_NO_PORT}([^\s/]+)@",
+    r"""[?&]key=([^\s"'&;|]++)""",
+    r"""(?i)authorization["']?: *+["']?(?:\w++ ++|(?=[^\s"']{16}))([^\s"']{6,}+)""",
+    r"""(?i)(?:api-?key|["'-]token): *+([^\s"']{6,}+)""",
+    r"(?i)\bbearer ([\w.~+/=-]{8,}+)",
+    rf"(?:mysql|mariadb){_ANY_ARGUMENTS}\s-p({_SHELL_WORD})",
+    rf"(?:sshpass(?:\s++-[a-zA-Z])*?|\bmongo{_ANY_ARGUMENTS})\s++-p *+({_SHELL_WORD})",
+    rf"redis-cli{_ANY_ARGUMENTS}\s-a ++({_SHELL_WORD})",
+    rf"""curl{_ANY_ARGUMENTS}\s(?:-[A-Za-z]{{0,9}}u|--user)[ =]*+[^\s:]{{1,200}}+:([^\s"';|]++|{_SHELL_WORD})""",
+    r"\b(A[KS]IA[A-Z0-9]{16}|xox[a-z]-[\w-]{10,}+)",
 )
 # The end of a line is searched this far for an opening.
 _LONGEST_LINE = 4_096
@@ -162,6 +236,36 @@ def spans_in(text: str, *, only_exact: bool = False) -> Iterator[tuple[int, int]
     for pattern in (*[form for part, form in _EXACT_FORMS if part in text], *map(_compiled, forms)):
         for found in pattern.finditer(text):
             yield found.span(found.lastindex or 0)
+
+
+def secrets_in(text: str) -> Iterator[str]:
+    """Yields each secret without its quotes, so that it can be masked where it recurs."""
+    return (text[start:end].strip("\"'") for start, end in spans_in(text))
+
+
+def named_values(text: str) -> Iterator[tuple[str, str]]:
+    """Yields the names and the values of assignments, options and settings."""
+    for form in _NAMED_VALUES:
+        for *names, value in _compiled(form).findall(text):
+            yield "".join(names), value.strip("\"'")
+
+
+def has_hint(name: str, value: str) -> bool:
+    """Whether the name of a variable, an option or a field hints that its value is a secret."""
+    if not _compiled(_HINTING_NAME).search(name) or _compiled(_HARMLESS_NAME).search(name):
+        return False
+    return not _compiled(_HARMLESS_VALUE).fullmatch(value.strip("\"'"))
+
+
+def hinted_secrets_in(text: str) -> Iterator[str]:
+    """Like `secrets_in`, with the values that have only a hint of a secret."""
+    yield from secrets_in(text)
+    yield from (value for name, value in named_values(text) if has_hint(name, value))
+    for form in (_URL_LOGIN, *_HINTING_PLACES):
+        for word in _compiled(form).findall(text):
+            # A quote within the word either belongs to it, or ends a command that is itself in quotes.
+            pieces = [*filter(None, re.split("[\"']", word))]
+            yield from (*pieces[:1], word.strip("\"'"), re.sub(r"\\(.)", r"\1", "".join(pieces)))
 
 
 def start_of_open_value(text: str) -> int:

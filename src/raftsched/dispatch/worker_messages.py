@@ -227,7 +227,7 @@ def _mask_errors(failures: Sequence[worker_pb2.Failure]) -> None:
     errors = "\n".join({one.error[:_MASKED_ERROR_LENGTH] for one in failures})
     if mask_strong(errors) != errors:
         for one in failures:
-            one.error = mask_strong(one.error[:_MASKED_ERROR_LENGTH])
+            one.error = mask_strong(one.error[:_MASKED_ERROR_LENGTH], everywhere=True)
 
 
 def caused_by_suspension(fail: worker_pb2.Fail) -> list[worker_pb2.Failure]:

@@ -92,7 +92,7 @@ COMMENTS = {
     'raftsched.v1.JournalEntry.queue': "That cleanup's queue. Set only with GetJournalRequest.unused.",
     'raftsched.v1.StepError.message': 'Up to 4 KiB.',
     'raftsched.v1.StepError.error_class': 'Up to 200 characters.',
-    'raftsched.v1.StepError.details': 'Up to 16 KiB of JSON from which the SDK rebuilds the error in later runs. The cluster does not read it.',
+    'raftsched.v1.StepError.details': "Up to 16 KiB of JSON from which the SDK rebuilds the error in later runs. It is stored as it is. GetJournal masks its secrets, except for a worker of the execution's queue that gives GetJournalRequest.token.",
     'raftsched.v1.StepCall': 'What a step adds to the claim and to the completion of its dedup key.',
     'raftsched.v1.StepCall.repeat': 'The number of earlier calls of this run that had the same name, and whose errors are in the journal.',
     'raftsched.v1.StepCall.concurrent': 'See JournalEntry.concurrent.',

@@ -12,19 +12,6 @@ from urllib.parse import quote, unquote
 
 from raftsched.common import masking, secret_forms
 
-_SECRET_NAME = re.compile(
-    r"passw(?:or)?d|passphrase|(?<!by)(?<!com)pass(?![a-z])|pwd?$|(?<![a-z])(?:pwd?|auth)(?![a-z])|auth$"
-    r"|secret|token(?!i[sz])|credential|webhook|(?:api|access|private)key|[_.-]keys?(?![a-z])|(?-i:^KEY(?![A-Z]))",
-    re.IGNORECASE,
-)
-# These names say where, whose or of what kind a secret is, switch a prompt on or off, or are the shell's own.
-_HARMLESS_NAME = re.compile(
-    r"(?:file|path|dir|[_-](?:command|cmd|id|stdin|user|host|port|sock|type|size|length|age|expiry|ttl))\Z"
-    r"|\A(?-i:(?:OLD)?PWD\Z|--no-|--ask-)",
-    re.IGNORECASE,
-)
-# A path, a switch, or a value that is masked already.
-_HARMLESS_VALUE = re.compile(r"~?(?:/[a-z0-9_.-]++){2,}|(?i:true|false|yes|no|none|on|off)|[0-9]?|\*++")
 # A shorter secret is masked only as a whole word, because it may be a part of many others.
 _DISTINCT_LENGTH = 6
 # A shell worker cuts long output at any byte, which may be within a secret.
@@ -49,7 +36,7 @@ class Redactor:
     def mask(self, text: str) -> str:
         # A colour may split a secret or its name, which a message would show joined again.
         text = plain(text)
-        secrets = self._secrets.union(_secrets_in(text))
+        secrets = self._secrets.union(secret_forms.hinted_secrets_in(text))
         if secrets:
             text = _CUT_WORD.sub("…", text, count=1)
         # Everything is located before anything is replaced, because secrets may overlap.
@@ -77,20 +64,9 @@ def _secrets_of(payload: bytes) -> Iterator[str]:
         elif isinstance(value, list):
             waiting += ((name, item) for item in value)
         elif isinstance(value, str):
-            if _is_secret(name, value):
+            if secret_forms.has_hint(name, value):
                 yield value
-            yield from _secrets_in(value)
-
-
-def _is_secret(name: str, value: str) -> bool:
-    """Whether a field of a payload looks like a secret. A message can spare more than an error, so a hint is enough."""
-    is_harmless = _HARMLESS_NAME.search(name) or _HARMLESS_VALUE.fullmatch(value.strip("\"'"))
-    return bool(_SECRET_NAME.search(name)) and not is_harmless
-
-
-def _secrets_in(text: str) -> Iterator[str]:
-    for start, end in secret_forms.spans_in(text):
-        yield text[start:end].strip("\"'")
+            yield from secret_forms.hinted_secrets_in(value)
 
 
 def _spellings(secret: str) -> Iterator[str]:

@@ -4,10 +4,11 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 
+from raftsched.api.access.guard import call_of
 from raftsched.api.calls.abandonment import run_until_abandoned
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.request_ids import once
-from raftsched.api.children import commands, signal_values
+from raftsched.api.children import commands, shown_errors, signal_values
 from raftsched.api.core_gate import CoreGate, remaining_s
 from raftsched.api.jobs.creation import THREAD_FROM_JOBS
 from raftsched.api.jobs.messages import counts_message
@@ -114,22 +115,27 @@ class ChildService(child_pb2_grpc.ChildServiceServicer):
         if start >= 1 << 32:
             raise InvalidField("The page token does not come from an earlier response.", field="page_token")
         request.read.min_index = max(request.read.min_index, request.token >> TOKEN_POSITION_BITS)
+        grant = call.binding if (call := call_of(context)) else None
 
-        def read(view: View) -> child_pb2.GetJournalResponse:
+        def read(view: View) -> tuple[child_pb2.GetJournalResponse, bool]:
             if request.unused:
                 page = list_unused(view, request.execution_id, request.signals, start=start, limit=paging.limit)
             else:
                 page = list_entries(
                     view, request.execution_id, start=start, limit=paging.limit, with_counts=not request.token
                 )
-            return child_pb2.GetJournalResponse(
+            response = child_pb2.GetJournalResponse(
                 entries=page.entries,
                 next_page_token=paging.token(page.next_start),
                 summary=page.summary,
                 index=view.state().applied_index,
             )
+            return response, shown_errors.is_for_run(view, request, grant)
 
-        return await self._gate.read(read, request.read, context)
+        response, is_for_run = await self._gate.read(read, request.read, context)
+        if not is_for_run and any(entry.HasField("error") for entry in response.entries):
+            await asyncio.to_thread(shown_errors.mask_errors, response.entries)
+        return response
 
     async def PreviewReplay(
         self, request: child_pb2.PreviewReplayRequest, context: RpcContext

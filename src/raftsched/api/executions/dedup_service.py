@@ -5,7 +5,6 @@ afterwards. A later claim of the same key then returns the stored result. Keys c
 and can join sets.
 """
 
-import json
 import os
 from collections.abc import Callable, Sequence
 from functools import lru_cache
@@ -263,15 +262,5 @@ def _check_key(key: str, field: str = "key") -> None:
 
 
 def _mask(error: StepError) -> None:
-    """Masks secrets in place, because any program can be a worker. Details without a secret keep their bytes."""
+    """Masks the message in place, because any program can be a worker. Later runs need the details as they are."""
     error.message = masking.mask_strong(error.message).encode()[: limits.ERROR_MAX_BYTES].decode(errors="ignore")
-    try:
-        document = json.loads(error.details)
-        masked = masking.mask_document(document, masking.mask_strong)
-    except (ValueError, RecursionError):
-        details = masking.mask_strong(error.details.decode(errors="surrogateescape")).encode(errors="surrogateescape")
-    else:
-        compact = json.dumps(masked, ensure_ascii=False, separators=(",", ":")).encode(errors="replace")
-        details = error.details if masked == document else compact
-    # A mask may be longer than its secret.
-    error.details = details if len(details) <= limits.STEP_ERROR_DETAILS_MAX_BYTES else b""

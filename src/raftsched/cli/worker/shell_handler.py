@@ -7,6 +7,7 @@ import math
 import time
 
 from raftsched.cli.worker.env_files import BadEnvFile, EnvFiles, Variables
+from raftsched.cli.worker.payload_secrets import secrets_of
 from raftsched.cli.worker.shell_payload import HARMLESS_STATUS_VARIABLE, REPORT_STDERR_VARIABLE, read_payload
 from raftsched.cli.worker.shell_process import (
     KEPT_HEAD_BYTES,
@@ -45,6 +46,8 @@ async def run_shell(context: Context, payload: bytes, env_files: EnvFiles, recor
         variables = await asyncio.to_thread(env_files.read, account.name)
     except BadEnvFile as error:
         raise PlainFailure(str(error)) from error
+    own_secrets = await asyncio.to_thread(secrets_of, shell.command, shell.env, shell.stdin)
+    variables = Variables(variables.values, variables.secrets + own_secrets)
     about = {"execution": context.execution_id, "job": context.job_id, "attempt": context.attempt, "user": account.name}
     log.info("shell command begins", extra={**about, "command": variables.mask(shell.command)})
     given = variables.values | shell.env

@@ -111,7 +111,7 @@ class CommandResult:
         return self._plain_output()[-OUTPUT_TAIL_BYTES:]
 
     def _plain_output(self) -> bytes:
-        masked = masking.mask(plain_text(self.kept_output.decode(errors="surrogateescape")))
+        masked = masking.mask(plain_text(self.kept_output.decode(errors="surrogateescape")), everywhere=True)
         return masked.encode(errors="surrogateescape")
 
     def _excerpt(self) -> bytes:
@@ -131,7 +131,7 @@ class CommandResult:
 
         If it is too long, returns its tail below a line that says so.
         """
-        output = masking.mask_result(self.kept_output.decode(errors="surrogateescape")).encode(errors="surrogateescape")
+        output = masking.mask_data(self.kept_output.decode(errors="surrogateescape")).encode(errors="surrogateescape")
         if self.output_bytes == len(self.kept_output) and len(output) <= MAX_SMALL_RESULT_BYTES:
             return output
         heading = f"[the end of {self.output_bytes:,} bytes of output]\n".encode()

@@ -4,9 +4,12 @@ The JSON lists the error, and then the errors that it refers to by index: its ca
 in attributes. No constructor of the application runs, because its parameters need not be the error's `args`.
 
 What could not be stored raises when it is read, so that no later run continues with a default in its place.
+
+A program may read attributes and arguments back, so they lose only unmistakable secrets. The message loses all forms.
 """
 
 import asyncio
+import dataclasses
 import inspect
 import json
 import logging
@@ -14,7 +17,7 @@ import re
 from collections.abc import Iterator, Mapping
 from itertools import islice
 from types import BuiltinFunctionType, MemberDescriptorType
-from typing import Any
+from typing import Any, cast
 
 from raftsched.client.flows import pydantic_errors
 from raftsched.client.flows.classes import loaded_class, name_of
@@ -119,15 +122,30 @@ class _Writer(Shapes):
     def split(self, value: Any) -> tuple[Any, Shape]:
         if isinstance(value, bytes | bytearray):
             # Their JSON is Base64, in which no secret would be recognized.
-            value = type(value)(masking.mask(value.decode(errors="surrogateescape")).encode(errors="surrogateescape"))
+            text = masking.mask_data(value.decode(errors="surrogateescape"))
+            value = type(value)(text.encode(errors="surrogateescape"))
         if not isinstance(value, BaseException):
             plain, shape = super().split(value)
-            return masking.mask_document(plain), shape
+            if isinstance(plain, dict):
+                return {masking.mask_data(key): item for key, item in plain.items()}, shape
+            return masking.mask_data(plain) if isinstance(plain, str) else plain, shape
         if not any(one is value for one in self._errors):
             if len(self._errors) >= self._max_errors:
                 raise ValueError("too many errors")
             self._add(value)
         return [one is value for one in self._errors].index(True), ["error", None]
+
+    def _split_other(self, value: Any) -> tuple[Any, Shape]:
+        """If a class refuses its masked JSON, its fields are stored one by one, and a single value as plain JSON."""
+        plain, shape = super()._split_other(value)
+        if (masked := masking.mask_document(plain, lambda _name, text: masking.mask_data(text))) == plain:
+            return plain, shape
+        with _Optional("the validation of a masked value"):
+            self.join(masked, shape)
+            return masked, shape
+        if names := _field_names(type(value)):
+            return {name: self.split(getattr(value, name)) for name in names}, ["fields", name_of(type(value))]
+        return masked, None
 
     def _add(self, error: BaseException) -> None:
         """Whatever the limit, a group keeps a member of each class, so that every `except*` matches as before."""
@@ -138,6 +156,8 @@ class _Writer(Shapes):
     def _record(self, error: BaseException) -> dict[str, Any]:
         members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
         args, given = error.args, dict(_attributes(error))
+        if len(args) == 1 and type(args[0]) is str and args[0] == _text(error):
+            args = (masking.mask(args[0], everywhere=True),)
         if self._max_errors == 1:
             self.is_partial = True
             args, given = args[:_FEW_PARTS], dict(islice(given.items(), _FEW_PARTS))
@@ -198,6 +218,14 @@ class _Reader(Shapes):
                 rebuilt: object = object.__new__(kind)
                 vars(rebuilt).update({key: self.join(*part) for key, part in plain.items()})
                 return rebuilt
+            case ["fields", name] if (kind := loaded_class(name)) and (names := _field_names(kind)):
+                values = {key: self.join(*plain[key]) for key in names}
+                if not dataclasses.is_dataclass(kind):
+                    return cast(Any, kind).model_construct(**values)
+                rebuilt = object.__new__(kind)
+                for key, value in values.items():
+                    object.__setattr__(rebuilt, key, value)
+                return rebuilt
         return super().join(plain, shape)
 
     def error(self, index: int) -> BaseException:
@@ -244,11 +272,19 @@ class _Reader(Shapes):
         return error
 
 
+def _field_names(kind: Any) -> list[str]:
+    """Returns the fields of a dataclass or a Pydantic model, and none for another class."""
+    if dataclasses.is_dataclass(kind):
+        return [field.name for field in dataclasses.fields(kind)]
+    return list(getattr(kind, "model_fields", ()))
+
+
 def _is_faithful(error: BaseException, record: dict[str, Any]) -> bool:
     """Whether the rebuilt error has the original's text, and no default that stands for a lost attribute."""
     if pydantic_errors.is_its_class(type(error)):
         return "pydantic" in record
-    return str(error).startswith(record["text"]) and not any(hasattr(error, name) for name in record.get("lost", ()))
+    has_text = any(text.startswith(record["text"]) for text in (str(error), masking.mask(str(error), everywhere=True)))
+    return has_text and not any(hasattr(error, name) for name in record.get("lost", ()))
 
 
 def _unreadable(name: str) -> property:
@@ -301,8 +337,7 @@ def _attributes(error: BaseException) -> Iterator[tuple[str, object]]:
                 # A built-in's unset slot reads as None, but setting it to None changes the error's text.
                 if value is not None or kind.__module__ != "builtins":
                     yield name, value
-    for name, value in vars(error).items():
-        yield name, masking.mask_value(name, value) if type(value) is str else value
+    yield from vars(error).items()
 
 
 def _text(value: object) -> str:

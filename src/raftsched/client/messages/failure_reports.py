@@ -268,7 +268,7 @@ def user_traceback(error: BaseException) -> TracebackType | None:
 
 def truncate(text: str, size_bytes: int = MAX_ERROR_BYTES) -> str:
     """Masks the text's secrets, and then truncates it to `size_bytes` of UTF-8."""
-    text = masking.mask(text)
+    text = masking.mask(text, everywhere=True)
     if text.isascii():
         return text[:size_bytes]
     # Encoding also replaces characters that UTF-8 cannot represent, such as surrogates from a file name.
