@@ -70,7 +70,7 @@ class Arrivals:
     """
 
     def __init__(self, large_requests: LargeRequests) -> None:
-        self._large_requests = large_requests
+        self.large_requests = large_requests
         # The calls with a turn, oldest first, and the monotonic time at which each got it.
         self._turns: dict[RpcContext, float] = {}
         self._max_turns = FEWEST_TURNS
@@ -211,7 +211,7 @@ class Arrivals:
     def _overdue(self, patience_s: float) -> list[RpcContext]:
         """Returns the calls that have had their turns for this long. Those of small peers always get PATIENCE_S."""
         now_s, usual_bytes = monotonic(), self._flood_bytes if self._is_flooded else 0
-        spared = sum(self._large_requests.has_room(count * usual_bytes) for count in range(1, SPARED_TURNS + 1))
+        spared = sum(self.large_requests.has_room(count * usual_bytes) for count in range(1, SPARED_TURNS + 1))
         return [
             context
             for context, began_s in [*self._turns.items()][spared:]
@@ -274,6 +274,9 @@ class ArrivalInterceptor(Interceptor):
                 # gRPC keeps the error in the call. Its frames would keep the request until a garbage collection.
                 error.__traceback__ = error.__context__ = None
                 return None
+            finally:
+                # The task outlasts the response, and the caller's next request may arrive before it ends.
+                self._arrivals.large_requests.release()
 
         make = grpc.stream_unary_rpc_method_handler if handler.unary_unary else grpc.stream_stream_rpc_method_handler
         return make(receive_and_call, None, handler.response_serializer)

@@ -52,7 +52,7 @@ class LargeRequests:
         return deserializer(data)
 
     def release(self) -> None:
-        """Stops counting the current task's request. A stream calls it after each message."""
+        """Stops counting the current task's request, before its response is sent."""
         if self._sizes and (task := asyncio.current_task()) in self._sizes:
             task.remove_done_callback(self._release)
             self._release(task)
