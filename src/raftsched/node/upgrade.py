@@ -7,7 +7,8 @@ member counts as unknown, because it may come back with another one.
 
 A new cluster's first election is unanimous (raft/bootstrap.py), so its first leader has just heard from every member.
 That leader sets their highest common level in the log's first entry. No crash can therefore let another command
-precede it, and a node that replays the log from an empty store reaches the level in the same way.
+precede it, and a node that replays the log from an empty store reaches the level in the same way. A member that pins
+the level of a new cluster allows the one below its highest, which is that of the release to which it can roll back.
 """
 
 import logging
@@ -132,9 +133,15 @@ class Upgrade:
         return [set_level_command(level + 1, self._initial_budget) for level in range(self._level, common)]
 
     def _common_level(self, releases: Iterable[Release | None]) -> int:
-        """Returns the highest level that all releases allow. An unknown or pinned one allows no rise."""
-        current = max(self._level, levels.LOWEST)
-        return min(current if one is None or one.pins_level else one.highest for one in releases)
+        """Returns the highest level that all releases allow."""
+        return max(levels.LOWEST, min(map(self._allowed_level, releases)))
+
+    def _allowed_level(self, release: Release | None) -> int:
+        if release is None:
+            return self._level
+        if release.pins_level:
+            return release.highest - 1 if self._level == levels.FIRST else self._level
+        return release.highest
 
     def _on_level_changed(self) -> None:
         self._level = self._machine.level

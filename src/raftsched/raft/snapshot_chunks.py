@@ -27,5 +27,5 @@ def chunks_of(machine: StateMachine, chunk_bytes: int) -> Chunks:
 
 
 def is_last(chunk: SnapshotChunk) -> bool:
-    """The previous release sends chunks that are not `is_single_pass` while it does not know a follower's release."""
+    """The sealed release sends chunks that are not `is_single_pass` while it does not know a follower's release."""
     return bool(chunk.sha256) if chunk.is_single_pass else chunk.offset + len(chunk.data) >= chunk.size

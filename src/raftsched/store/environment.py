@@ -165,7 +165,7 @@ class Tables:
     def head_log(self) -> lmdb._Database:
         """The newest heads of scattered jobs (jobs/head_log.py).
 
-        It reuses an empty table, since opening the previous release's file would change it by adding a new one.
+        It reuses an empty table, since opening a file of the lowest level would change it by adding a new one.
         """
         return self.mixed_runs  # released name
 

@@ -27,8 +27,9 @@ def job_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:
         # The other fields of a job with a key may come from another create.
         return [name for name in ("handler", "key") if getattr(stored, name) != getattr(requested, name)]
     schedule = _schedule_difference(stored, _as_first_asked(requested, stored))
-    # The first request may have had the default retry policy of either level.
-    names = min((_setting_difference(stored, requested, level) for level in (levels.HIGHEST, levels.LOWEST)), key=len)
+    # The first request may have had the default retry policy of any level.
+    newest_first = range(levels.HIGHEST, levels.LOWEST - 1, -1)
+    names = min((_setting_difference(stored, requested, level) for level in newest_first), key=len)
     if schedule == ["schedule"]:
         # The kinds of schedule differ, such as one-off and cron. The overlap and catch-up policies have different
         # defaults for each kind, so do not list them as further differences.

@@ -64,7 +64,8 @@ def _room(config: NodeConfig) -> int:
 def _running_earlier_release(config: NodeConfig, auth_methods: AuthMethods) -> tuple[int, Release] | None:
     """Listens to the members that dial this node, and admits none. They dial again.
 
-    A node that was killed while it replayed the old log of a cluster at the lowest level may continue beside it.
+    Only the sealed release and its predecessors count, since every later one converts data in the same way. A node that
+    was killed while it replayed the old log of a cluster at the lowest level may continue beside the sealed release.
     """
     has_begun = (config.data_dir / STAND_IN).exists()
     hellos: queue.SimpleQueue[peer_pb2.Hello] = queue.SimpleQueue()
@@ -83,7 +84,7 @@ def _running_earlier_release(config: NodeConfig, auth_methods: AuthMethods) -> t
                 hello = hellos.get(timeout=max(0.0, end_s - time.monotonic()))
                 if (hello.cluster, hello.to) == (config.cluster_id, config.node_id):
                     release = release_of(hello)
-                    if release.lowest < levels.LOWEST or (release.highest < levels.HIGHEST and not has_begun):
+                    if release.lowest < levels.LOWEST or (release.highest == levels.LOWEST and not has_begun):
                         return hello.node, release
                     unheard.discard(hello.node)
     return None

@@ -81,7 +81,7 @@ def _begin_checksums(context: ApplyContext, _command: command_pb2.SetLevel) -> N
     new_store.add_checksums(context.writer)
 
 
-def _begin_latest(context: ApplyContext, _command: command_pb2.SetLevel) -> None:
+def _begin_standings_and_inherited_limits(context: ApplyContext, _command: command_pb2.SetLevel) -> None:
     of_workers.begin_level(context)
     standings.begin_level(context)
     put_limit.pass_default_on(context)
@@ -93,5 +93,5 @@ _BEGINNINGS: dict[int, Callable[[ApplyContext, command_pb2.SetLevel], None]] = {
     2: _begin_feed,
     LEVEL_WITH_BUDGET: _begin_journals,
     coverage.FIRST_LEVEL: _begin_checksums,
-    levels.LEVEL_9: _begin_latest,
+    levels.LEVEL_9: _begin_standings_and_inherited_limits,
 }

@@ -167,7 +167,7 @@ APPLY: dict[str, Apply] = {
     "set_cleanup": apply_set_cleanup,
     "continue_as_new": rounds.apply_continue_as_new,
 }
-# The commands that the previous release does not know, each with the level from which it is applied.
+# The commands that the lowest level lacks, each with the level from which it is applied.
 FIRST_LEVELS = {"set_cleanup": levels.CLEANUPS, "continue_as_new": levels.ROUNDS}
 # The callbacks that are notified when executions finish, in this order.
 COMPLETION_LISTENERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], None], ...] = (

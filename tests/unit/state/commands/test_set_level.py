@@ -15,7 +15,7 @@ RISE = SetLevel(level=levels.HIGHEST, release=levels.RELEASE_OF_LEVEL[levels.HIG
 
 @pytest.fixture
 def first(tmp_path: Path) -> Iterator[Node]:
-    node = Node(tmp_path / "first", level=levels.LOWEST)
+    node = Node(tmp_path / "first", level=levels.HIGHEST - 1)
     yield node
     node.machine.close()
 

@@ -288,7 +288,8 @@ class MixedDay:
         self.node.reclaim(self.pick(3, 1_000), age_ms=self.pick(30_000, 900_000), executions=self.pick(0, 1))
 
     def rise(self) -> None:
-        self.node.do(command_pb2.SetLevel(level=levels.HIGHEST, release=levels.RELEASE_OF_LEVEL[levels.HIGHEST]))
+        for level in range(levels.LOWEST + 1, levels.HIGHEST + 1):
+            self.node.do(command_pb2.SetLevel(level=level, release=levels.RELEASE_OF_LEVEL[level]))
 
     def rewind(self, by_ms: int = 0) -> None:
         # A tick may run again if its execution was removed before the rewind.

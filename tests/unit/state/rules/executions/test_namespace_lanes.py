@@ -139,7 +139,7 @@ def test_firing_tells_namespaces_apart_without_a_restricted_worker(tmp_path: Pat
     node.run(node.open_session())
     for namespace in ("default", "staging"):
         node.create(due_ms=node.now_ms, namespace=namespace)
-    node.do(command_pb2.SetLevel(level=levels.HIGHEST, release="2.0.0"))
+    node.do(command_pb2.SetLevel(level=levels.LEVEL_9, release="2.0.0"))
     assert node.machine.is_shared(QUEUE)
     assert len(set(node.machine.scan_due(ALL_SHARDS, b"", node.now_ms, 10).lanes)) == 2
     node.machine.close()
