@@ -16,6 +16,7 @@ from cryptography import x509
 from tests.cluster.processes import HTTP_PORT_DISTANCE, Process, free_ports
 from tests.containers.kubernetes import CORE, Kubernetes, control_plane
 from tests.containers.tools import CHART, compose_services, released_chart, rendered
+from tests.released.releases import EIGHTH
 from tests.waiting import until
 
 NAME = "jobs-raftsched"
@@ -177,10 +178,10 @@ def test_generated_certificates_outlive_upgrades_and_an_uninstall(release: Relea
 
 
 @pytest.mark.parametrize(("options", "secret"), [((), None), (("--set=tls.secretName=own",), "own")])
-def test_an_upgrade_of_the_released_chart_keeps_its_transport(
+def test_an_upgrade_of_a_chart_without_generated_certificates_keeps_its_transport(
     release: Release, tmp_path: Path, options: tuple[str, ...], secret: str | None
 ) -> None:
-    assert release.deploy(*options, chart=released_chart(tmp_path)) == secret
+    assert release.deploy(*options, chart=released_chart(tmp_path, EIGHTH)) == secret
     assert release.deploy() == secret
     release.uninstall()
     with pytest.raises(AssertionError, match="choose the transport"):

@@ -86,11 +86,10 @@ def test_released_values_are_obeyed_and_immutable_fields_stay(tmp_path: Path) ->
         "nodes": shared | {"storage": {"size": 500_000, "className": "fast"}},
         "workers": shared | {"args": ["a:b", "--grace=1m"], "token": {"queues": None}},
     }
-    old = rendered(values, released_chart(tmp_path))
+    old = rendered(values, released_chart(tmp_path), "--is-upgrade")
     new = rendered(values | {"commonLabels": {"team": "shop"}}, CHART, "--is-upgrade")
     assert all(one["metadata"]["labels"]["team"] == "shop" for one in new.values())
     assert old["Deployment"]["spec"]["template"]["spec"] == new["Deployment"]["spec"]["template"]["spec"]
-    del old["StatefulSet"]["spec"]["minReadySeconds"]
     for kind in ("StatefulSet", "Deployment", "Service", "PodDisruptionBudget"):
         assert old[kind]["spec"] | {"template": None} == new[kind]["spec"] | {"template": None}
 

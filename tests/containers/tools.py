@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from tests.programs import require_program
-from tests.released.releases import PREVIOUS
+from tests.released.releases import PREVIOUS, Released
 
 ROOT = Path(__file__).resolve().parents[2]
 CHART = ROOT / "cluster/helm/raftsched"
@@ -32,15 +32,15 @@ def tools(name: str) -> Path:
     return Path(output_of(ROOT / ".ci/container-tools", name).strip())
 
 
-def released_chart(directory: Path) -> Path:
-    return released_tree(directory, str(CHART.relative_to(ROOT)))
+def released_chart(directory: Path, release: Released = PREVIOUS) -> Path:
+    return released_tree(directory, str(CHART.relative_to(ROOT)), release)
 
 
-def released_tree(directory: Path, path: str = "") -> Path:
-    """Extracts a directory of the previous release into `directory`. Skips the test if git's history lacks it."""
-    git, tree = require_program("git"), f"{PREVIOUS.commit}:{path}"
+def released_tree(directory: Path, path: str = "", release: Released = PREVIOUS) -> Path:
+    """Extracts a directory of the release into `directory`. Skips the test if git's history lacks it."""
+    git, tree = require_program("git"), f"{release.commit}:{path}"
     if subprocess.run([git, "cat-file", "-e", tree], cwd=ROOT, check=False).returncode:
-        pytest.skip("the previous release comes from git's history, which is missing or shallow")
+        pytest.skip("the release comes from git's history, which is missing or shallow")
     output_of(git, "archive", "--prefix=released/", f"--output={directory}/released.tar", tree, cwd=ROOT)
     output_of("tar", "--extract", "--file=released.tar", cwd=directory)
     return directory / "released"

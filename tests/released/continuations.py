@@ -30,7 +30,7 @@ from raftsched.store.settled import is_settled
 from raftsched.v1.bulk_pb2 import BulkAction, BulkKind
 from raftsched.v1.worker_pb2 import CANCEL_REASON_REQUESTED, JobKind
 from tests.released.golden import MAP_BYTES, Log, scratch_directory, sealed_machine
-from tests.released.releases import PREVIOUS, Released, covering_logs
+from tests.released.releases import EIGHTH, Released, covering_logs
 
 _MINUTE_MS, _DAY_MS = 60_000, 86_400_000
 _SETTLING_TICK = {"limit": 2_000, "grace_ms": (1 << 32) - 1, "defers_backfills": True, "defers_run_timeouts": True}
@@ -193,7 +193,7 @@ def _by_operation(entries: Sequence[bytes]) -> list[list[Command]]:
 
 @cache
 def _every_operation() -> list[list[Command]]:
-    return _by_operation([entry for log in covering_logs(PREVIOUS) for entry in log.entries])
+    return _by_operation([entry for log in covering_logs(EIGHTH) for entry in log.entries])
 
 
 class _Lease(NamedTuple):

@@ -1,13 +1,16 @@
-"""Chooses the golden logs that CI replays: `python -m tests.released.covering` rewrites covering.json.
+"""Chooses the golden logs that CI replays: `python -m tests.released.covering [VERSION...]` rewrites covering.json.
 
 A change that lacks its gate alters a digest only in a log that runs the changed line at a released level. So for each
 level, the chosen logs together run every line of the package that any candidate runs at that level. The archive counts
 as part of the package. The candidates are one log of each scenario. The logs of simulations are always chosen, since
 they also vary the order of commands.
 
+With versions, only the logs of those releases are candidates, and the choices for the others stay.
+
 The command takes several minutes, and needs Python 3.12 or newer for `sys.monitoring`.
 """
 
+import json
 import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
@@ -80,20 +83,25 @@ def adding_tables(release: Released, chosen: Iterable[int]) -> Iterator[int]:
 
 
 def save(chosen: dict[Released, list[int]]) -> None:
-    lines = [f'"{release}": {sorted([*own, *adding_tables(release, own)])}' for release, own in chosen.items()]
+    positions = json.loads(COVERING.read_text())
+    positions |= {str(release): sorted([*own, *adding_tables(release, own)]) for release, own in chosen.items()}
+    lines = [f'"{release}": {own}' for release, own in positions.items()]
     COVERING.write_text("{\n" + ",\n".join(lines) + "\n}\n")
 
 
-def main() -> None:
+def main(versions: Sequence[str]) -> None:
     if sys.version_info < (3, 12):
         sys.exit("this needs Python 3.12 or newer; tests/released/README.md says how to get an environment with it")
+    if unknown := set(versions) - set(map(str, RELEASES)):
+        sys.exit(f"no release has the version {min(unknown)}; choose from {', '.join(map(str, RELEASES))}")
+    releases = [release for release in RELEASES if not versions or str(release) in versions]
     by_level: dict[int, list[tuple[tuple[Released, int], Log]]] = {}
-    for release in RELEASES:
+    for release in releases:
         for position, log in scenario_logs(release).items():
             # A simulation raises the level itself, so its log starts below the level that it exercises.
             level = release.level if log.is_simulation else log.level
             by_level.setdefault(level, []).append(((release, position), log))
-    chosen: dict[Released, list[int]] = {release: [] for release in RELEASES}
+    chosen: dict[Released, list[int]] = {release: [] for release in releases}
     for level, candidates in sorted(by_level.items()):
         keys = [candidates[at][0] for at in cover([log for _, log in candidates])]
         print(f"level {level}: {len(keys)} of {len(candidates)} logs", flush=True)
@@ -103,4 +111,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    main(sys.argv[1:])

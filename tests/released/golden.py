@@ -1,20 +1,19 @@
 """Replays golden logs: Raft entries that a release applied, stored with the state digests that the release computed.
 
 This file also runs in the environment of the previous release, so it uses only what that has. `python -m
-tests.released.golden` reads logs from stdin, and writes them with the installed release's digests. Arguments such as
-`raftsched.state.scheduler.lanes.FULL=4` set constants first, as the simulator does.
+tests.released.golden` reads logs from stdin, and writes them with the installed release's digests.
 """
 
 import base64
-import importlib
 import json
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 from raftsched.model import levels
 from raftsched.state.machine import Machine
@@ -51,6 +50,9 @@ class Log:
     content: str = ""
     # The tables that had rows at any of the digests' indexes, or at the end.
     tables: list[str] = field(default_factory=list)
+    # The live machine's constants that have other values during the replay, by their full names. With smaller sizes, a
+    # few jobs reach the code for a large store.
+    constants: dict[str, int] = field(default_factory=dict)
 
     @property
     def is_simulation(self) -> bool:
@@ -129,7 +131,7 @@ def scratch_directory() -> Iterator[Path]:
 def replayed(log: Log) -> Log:
     """Applies the log to an empty state with the installed release, and returns the log with the new results."""
     digests, tables = [], set()
-    with scratch_directory() as directory, closing(Replica(directory, log.level)) as replica:
+    with _patched(log.constants), scratch_directory() as directory, closing(Replica(directory, log.level)) as replica:
         for index, entry in enumerate(log.entries, 1):
             replica.apply_entry(index, log.term(index), entry)
             if index % DIGEST_EVERY == 0 or index == len(log.entries):
@@ -156,15 +158,14 @@ def _tables_with_rows(machine: Machine) -> set[str]:
     return {name for name in TABLE_NAMES if view.entries(getattr(view.tables, name))}
 
 
-def _set_constant(assignment: str) -> None:
-    path, value = assignment.split("=")
-    module_name, name = path.rsplit(".", 1)
-    if not hasattr(module := importlib.import_module(module_name), name):
-        sys.exit(f"the installed release does not define {path}")
-    setattr(module, name, int(value))
+@contextmanager
+def _patched(constants: dict[str, int]) -> Iterator[None]:
+    """Raises AttributeError for a constant that the installed release does not define."""
+    with ExitStack() as stack:
+        for name, value in constants.items():
+            stack.enter_context(mock.patch(name, value))
+        yield
 
 
 if __name__ == "__main__":
-    for argument in sys.argv[1:]:
-        _set_constant(argument)
     sys.stdout.writelines(replayed(Log.of_line(line)).line() for line in sys.stdin)

@@ -1,6 +1,7 @@
 """A pytest plugin that captures the Raft entries of a release's tests, and writes them to $GOLDEN_LOGS as golden logs.
 
 The tests only supply the entries. The digests come from a replay after the last test, when no patch is in effect.
+The exception is a scaled-down head log, whose sizes a log keeps: no log has the million jobs that a real one needs.
 """
 
 import lzma
@@ -13,11 +14,14 @@ import pytest
 from golden import Log, replayed
 
 from raftsched.state.machine import Machine
+from raftsched.store.jobs import head_log
 
 # Longer logs are cut, so that all of them replay in seconds.
 MAX_BYTES = 150_000
 MAX_CASES_PER_TEST = 6
 MAX_LOGS_PER_CASE = 2
+
+_HEAD_LOG_SIZES = {name: value for name, value in vars(head_log).items() if name.isupper() and isinstance(value, int)}
 
 _cases: Counter[str] = Counter()
 _logs: list[Log] = []
@@ -28,6 +32,7 @@ class _History:
     """A linked list of the entries that led from an empty state to some state. `before` is the list without `entry`."""
 
     first_level: int
+    constants: dict[str, int]
     before: "_History | None" = None
     entry: bytes = b""
     term: int = 0
@@ -39,7 +44,13 @@ class _History:
             steps.append(step)
             step = step.before
         steps.reverse()
-        return Log(name, [step.entry for step in steps], self.first_level, [step.term for step in steps])
+        entries, terms = [step.entry for step in steps], [step.term for step in steps]
+        return Log(name, entries, self.first_level, terms, constants=self.constants)
+
+
+def _patched_sizes() -> dict[str, int]:
+    now = vars(head_log)
+    return {f"{head_log.__name__}.{name}": now[name] for name, usual in _HEAD_LOG_SIZES.items() if now[name] != usual}
 
 
 @pytest.fixture(autouse=True)
@@ -54,10 +65,14 @@ def _capture_entries(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyP
     apply_entry = Machine.apply_entry
 
     def capturing(machine: Machine, index: int, term: int, entry: bytes) -> object:
-        before = histories.get((machine.level, machine.digest)) if machine.applied_index else _History(machine.level)
+        state = machine.level, machine.digest
+        before = histories.get(state) if machine.applied_index else _History(machine.level, _patched_sizes())
+        if before is not None and before.size_bytes + len(entry) > MAX_BYTES and test.startswith("tests/sim/"):
+            # The rest of a simulation is slow, and would add nothing.
+            pytest.skip("the log is full")
         effects = apply_entry(machine, index, term, entry)
         if before is not None and (size_bytes := before.size_bytes + len(entry)) <= MAX_BYTES:
-            after = _History(before.first_level, before, entry, term, size_bytes)
+            after = _History(before.first_level, before.constants, before, entry, term, size_bytes)
             histories.setdefault((machine.level, machine.digest), after)
         return effects
 

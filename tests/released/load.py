@@ -21,11 +21,11 @@ OWN_QUEUES = ("old", "new")
 class Load:
     """The running workload. The constructor starts it, with `per_second` jobs that each recur every second."""
 
-    def __init__(self, cluster: MixedCluster, old: str, *, per_second: int) -> None:
+    def __init__(self, cluster: MixedCluster, old: str, *, per_second: int, new: str = NEW) -> None:
         self._cluster = cluster
         self._keys = [f"tick {number}" for number in range(per_second)]
         self._callers = []
-        for name, python in zip(OWN_QUEUES, (old, NEW), strict=True):
+        for name, python in zip(OWN_QUEUES, (old, new), strict=True):
             queues = "--queue=default", f"--queue={name}"
             cluster.start_worker(f"worker-{name}", "--concurrency=100", *queues, python=python)
             command = [python, "-m", "tests.released.caller", name, *cluster.addresses.values()]

@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 from packaging.requirements import Requirement
 
-from raftsched.model.levels import RELEASE_OF_LEVEL
+from raftsched.model.levels import LOWEST, RELEASE_OF_LEVEL
 from tests.programs import require_program
 from tests.released.golden import Log
 
@@ -137,20 +137,22 @@ def _numbers(version: str) -> tuple[int, ...]:
 
 # The releases are sorted oldest first.
 RELEASES = sorted(map(Released, HERE.glob("[0-9]*")), key=lambda release: _numbers(str(release)))
-FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, PREVIOUS = *RELEASES[:7], RELEASES[-1]
+FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH, PREVIOUS = *RELEASES[:8], RELEASES[-1]
+# The releases whose state machine the archive has. The live code converts their data, or continues it at once.
+SEALED_RELEASES = [release for release in RELEASES if release.level <= LOWEST]
 
 
 def scenario_logs(release: Released) -> dict[int, Log]:
     """Returns the logs of simulations and of fuzzing, the first log of each scenario, and those with a further table.
 
-    The keys are positions in the release's file. In the previous release, whose level shares the most code with the
-    open level, a scenario is a test case at one level, apart from the numbers in its name: seeds, sizes and examples.
-    In an older release, it is a test function.
+    The keys are positions in the release's file. In a release whose level the live code runs, a scenario is a test case
+    at one level, apart from the numbers in its name: seeds, sizes and examples. In an older release, it is a test
+    function.
     """
     logs, seen = {}, set()
     for position, log in enumerate(release.golden_logs()):
         function = re.split(r"[\[ ]", log.name)[0]
-        case = (re.sub(r"\b\d+\b", "", log.name), log.level) if release == PREVIOUS else ()
+        case = (re.sub(r"\b\d+\b", "", log.name), log.level) if release.level >= LOWEST else ()
         used = {(function, case, name) for name in log.tables}
         if used - seen or log.is_simulation or "no_command_stops" in function:
             logs[position] = log

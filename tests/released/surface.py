@@ -136,21 +136,13 @@ def surface() -> dict[str, Any]:
     return json.loads(json.dumps({"api": api(), "sdk": sdk(), "command line": command_line()}))
 
 
-# The names that 2.0 has removed, as its changelog announces.
-REMOVED = {
-    "InputWarning",
-    *(f"Context.{name}_async" for name in ["get_key", "claim_start", "spawn", "wait", "wait_any", "patched", "step"]),
-    *(f"Context.upstream_{name}" for name in ["result", "result_sync", "value", "value_sync"]),
-    *(f"Children.{name}_async" for name in ["results", "failed", "cancel"]),
-    "Draining.wait_async",
-}
-# Only the SDK constructs `Children`. `App` now names what its `**settings` took, which "call Worker" checks.
-_UNCHECKED_CONSTRUCTORS = {"call Children", "call App"}
-_REMOVED_PARAMETERS = {"strict"}
-# The parameters whose defaults 2.0 has changed, as its changelog announces.
-_NEW_DEFAULTS = {
-    "call RetryPolicy": ("max_attempts", "initial_backoff", "multiplier", "jitter", "backoff"),
-}
+# The names and the parameters that 3.0 has removed, as its changelog announces.
+REMOVED: set[str] = set()
+_REMOVED_PARAMETERS: set[str] = set()
+# The parameters whose defaults 3.0 has changed, as its changelog announces, by call.
+_NEW_DEFAULTS: dict[str, tuple[str, ...]] = {}
+# Only the SDK constructs these.
+_UNCHECKED_CONSTRUCTORS = {"call Children"}
 
 
 def breaks(old: dict[str, Any], new: dict[str, Any]) -> list[str]:

@@ -64,7 +64,7 @@ def kill_under_load(cluster: Cluster) -> Confirmed:
         load.confirm(*load.create(leader, 1))
         cluster.nodes[second].freeze()
         _, unconfirmed = load.create(leader, 1)
-        sleep_while("the leader appends an entry that it cannot commit", 0.01)
+        sleep_while("the leader appends an entry that it cannot commit", 0.1)
         for number in reversed(confirmed.stopped):
             cluster.nodes[number].kill()
         assert unconfirmed.exception() is not None

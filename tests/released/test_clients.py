@@ -28,7 +28,7 @@ from tests.cluster.commands import command
 from tests.cluster.processes import forked_output
 from tests.released.caller import order
 from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import FIRST, PREVIOUS, Released
+from tests.released.releases import EIGHTH, FIRST, PREVIOUS, Released
 from tests.unit.api.jobs.create_forms import FORMS
 from tests.unit.api.jobs.partial_updates import HOUR, check_partial_updates
 from tests.unit.client.scripted_cluster import serving
@@ -92,11 +92,6 @@ async def test_a_create_is_repeated_on_a_node_of_the_other_release(mixed: MixedC
     assert responses[0] == responses[1]
 
 
-async def test_a_cancel_by_key_ignores_its_tenant_while_tenants_share_keys(client: Client) -> None:
-    job = await client.create("h", key="shared", tenant="a", delay=HOUR)
-    assert await client.cancel_by_key("h", "shared", tenant="b") == (job.id,)
-
-
 async def test_an_update_keeps_the_parts_that_it_does_not_name(client: Client) -> None:
     await check_partial_updates(client)
 
@@ -145,8 +140,10 @@ async def test_a_new_worker_runs_no_job_of_another_namespace(client: Client) -> 
         assert await client.wait_result(foreign, DEADLINE_S) == b"1"
 
 
-async def test_a_field_that_the_previous_release_lacks_is_named(mixed: MixedCluster) -> None:
-    async with Client([mixed.addresses[1]]) as client:
+@one_node
+async def test_a_field_that_an_earlier_release_lacks_is_named(cluster: MixedCluster) -> None:
+    cluster.start_all(EIGHTH.python)
+    async with Client([cluster.addresses[1]]) as client:
         with pytest.raises(NodeTooOld, match=f"upgrade the nodes to raftsched {VERSION}") as refusal:
             await anext(client.audit(exclude_creates=True))
     assert (refusal.value.field, refusal.value.metadata["release"]) == ("filter.exclude_creates", VERSION)
@@ -169,7 +166,7 @@ async def test_a_node_of_an_older_release_is_refused_instead_of_getting_a_part_o
 
 @one_node
 def test_the_refusal_of_a_cluster_with_a_pinned_level_reaches_the_user(cluster: MixedCluster, tmp_path: Path) -> None:
-    cluster.start_all(PREVIOUS.python, "--upgrade-hold")
+    cluster.start_all(EIGHTH.python, "--upgrade-hold")
     (tmp_path / "crontab").write_text("@daily /bin/true\n")
     arguments = "crontab", "import", tmp_path / "crontab", "--tz=UTC", "--queue=db1", "--user=ann"
     output = " ".join(command(*arguments, nodes=[cluster.addresses[1]], exit_code=None).output.split())

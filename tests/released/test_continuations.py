@@ -15,7 +15,7 @@ from raftsched.store import keys
 from raftsched.store.environment import View
 from tests.released import seal
 from tests.released.continuations import Case, FurtherEntries, cases, require_same, twins_of
-from tests.released.releases import FIRST, RELEASES, Released
+from tests.released.releases import FIRST, SEALED_RELEASES, Released
 
 ENTRIES = 60
 # The most jobs and executions whose details are compared.
@@ -134,20 +134,20 @@ def compare_answers(case: Case, package: str) -> None:
                 require_same(expected, found, question)
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=str)
+@pytest.mark.parametrize("release", SEALED_RELEASES, ids=str)
 def test_both_machines_make_the_same_writes(release: Released) -> None:
     for case in cases(release, 9, seed=1):
         continue_state(case)
 
 
-@pytest.mark.parametrize("release", RELEASES[:-1], ids=str)
+@pytest.mark.parametrize("release", SEALED_RELEASES[:-1], ids=str)
 def test_both_releases_give_the_same_answers(release: Released, released_queries: str) -> None:
     for case in cases(release, 4, seed=2):
         compare_answers(case, released_queries)
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("release", RELEASES, ids=str)
+@pytest.mark.parametrize("release", SEALED_RELEASES, ids=str)
 def test_a_large_sample_has_the_same_writes_and_answers(release: Released, released_queries: str) -> None:
     for case in cases(release, 40, seed=3):
         continue_state(case)

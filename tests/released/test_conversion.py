@@ -18,7 +18,7 @@ from tests.cluster.ledger import recorded_job, timestamp
 from tests.cluster.processes import now_ms
 from tests.cluster.raw_worker import Message, RawWorker
 from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import FIRST, FOURTH, PREVIOUS, SEVENTH, Released
+from tests.released.releases import EIGHTH, FIRST, FOURTH, PREVIOUS, SEVENTH, Released
 from tests.released.tails import kill_under_load, require_confirmed
 from tests.waiting import DEADLINE_S, until
 
@@ -142,6 +142,24 @@ def test_a_lone_node_says_what_it_waits_for_and_a_late_one_gets_a_snapshot(clust
     require_waiting(cluster, waiting)
 
 
+@pytest.mark.parametrize("release", [SEVENTH], ids=str)
+def test_a_late_node_converts_its_data_beside_the_previous_release(cluster: MixedCluster, old: str) -> None:
+    cluster.start_all(old)
+    waiting = create_waiting_jobs(cluster, 10)
+    cluster.commit_states()
+    kill_nodes(cluster)
+    for number in (1, 2):
+        cluster.install(number, PREVIOUS.python)
+        cluster.nodes[number].start()
+    cluster.wait_serving([1, 2])
+    cluster.install(3, NEW)
+    cluster.nodes[3].start()
+    cluster.wait_serving()
+    cluster.wait_level(PREVIOUS.level)
+    assert CONVERTS in cluster.nodes[3].log_path.read_text()
+    require_waiting(cluster, waiting)
+
+
 def require_refusal(cluster: MixedCluster, old: str, *options: str, saying: str) -> None:
     """Asserts that node 1 refuses to start with this release, and then still runs the old one."""
     assert cluster.nodes[1].terminate() == 0
@@ -156,7 +174,7 @@ def require_refusal(cluster: MixedCluster, old: str, *options: str, saying: str)
 
 @pytest.mark.parametrize("cluster", [{"nodes": 2}], indirect=True)
 @pytest.mark.parametrize(
-    ("release", "options"), [(FIRST, ()), (SEVENTH, ()), (PREVIOUS, (PIN_LEVEL,))], ids=["0.1.0", "0.7.0", "pinned"]
+    ("release", "options"), [(FIRST, ()), (SEVENTH, ()), (EIGHTH, (PIN_LEVEL,))], ids=["0.1.0", "0.7.0", "pinned"]
 )
 def test_a_node_does_not_start_beside_an_earlier_cluster(
     cluster: MixedCluster, release: Released, old: str, options: tuple[str, ...]
@@ -176,14 +194,15 @@ def test_a_node_does_not_start_beside_an_earlier_cluster(
 
 
 @pytest.mark.parametrize("cluster", [{"nodes": 2}], indirect=True)
-def test_a_node_does_not_start_while_the_previous_release_migrates(cluster: MixedCluster, old: str) -> None:
+@pytest.mark.parametrize("release", [EIGHTH], ids=str)
+def test_a_node_does_not_start_while_the_sealed_release_migrates(cluster: MixedCluster, old: str) -> None:
     cluster.start_all(old, PIN_LEVEL)
     waiting = create_waiting_jobs(cluster, WAITING_JOBS)
     kill_nodes(cluster)
     with nearly_full_disks(cluster):
         cluster.start_all(old)
         cluster.wait_level(levels.LOWEST)
-        require_refusal(cluster, old, saying=f"still migrating, and node 2 runs raftsched {PREVIOUS}. {BOTH_WAYS}")
+        require_refusal(cluster, old, saying=f"still migrating, and node 2 runs raftsched {EIGHTH}. {BOTH_WAYS}")
         kill_nodes(cluster)
         for number, node in cluster.nodes.items():
             cluster.install(number, NEW)
@@ -217,7 +236,8 @@ def test_a_pinned_level_and_a_lack_of_room_refuse_the_conversion(cluster: MixedC
 
 
 @pytest.mark.parametrize("cluster", [{"nodes": 2}], indirect=True)
-def test_an_empty_node_joins_the_previous_release_whose_log_begins_at_level_1(cluster: MixedCluster, old: str) -> None:
+@pytest.mark.parametrize("release", [EIGHTH], ids=str)
+def test_an_empty_node_joins_the_sealed_release_whose_log_begins_at_level_1(cluster: MixedCluster, old: str) -> None:
     cluster.start_all(old, PIN_LEVEL)
     waiting = create_waiting_jobs(cluster, 2_000)
     assert cluster.levels() == {levels.FIRST}
@@ -243,11 +263,11 @@ def test_an_empty_node_joins_the_previous_release_whose_log_begins_at_level_1(cl
 @pytest.mark.parametrize(
     "cluster", [{"nodes": 1, "machines": {1: Machine(environment={"PYTHONPROFILEIMPORTTIME": "1"})}}], indirect=True
 )
-@pytest.mark.parametrize("release", [SEVENTH, PREVIOUS], ids=str)
+@pytest.mark.parametrize("release", [SEVENTH, EIGHTH, PREVIOUS], ids=str)
 def test_only_a_conversion_loads_the_archive(cluster: MixedCluster, release: Released, old: str) -> None:
     cluster.start_all(old)
     create_waiting_jobs(cluster, 1)
-    for loads in (release != PREVIOUS, False):
+    for loads in (release.level < levels.LOWEST, False):
         assert cluster.nodes[1].terminate() == 0
         cluster.nodes[1].log_path.unlink()
         cluster.start_all(NEW)

@@ -1,13 +1,12 @@
-"""The default retry policy changes with the level, and programs of both releases agree on it throughout an upgrade."""
+"""Jobs and request ids keep the default retry policy of their level, whichever release repeats their requests."""
 
 import json
-import sys
 
 import pytest
 
-from raftsched.model.levels import HIGHEST
+from raftsched.model.levels import HIGHEST, LONG_RETRIES
 from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import PREVIOUS, output_of
+from tests.released.releases import EIGHTH, PREVIOUS, Released, output_of
 
 pytestmark = pytest.mark.cluster
 
@@ -40,9 +39,9 @@ print(json.dumps({job.name or job.handler: [job.retry.max_attempts, job.etag] fo
 """
 
 
-@pytest.mark.parametrize("release", [PREVIOUS], ids=str)
+@pytest.mark.parametrize("release", [EIGHTH, PREVIOUS], ids=str)
 @pytest.mark.parametrize("cluster", [{"nodes": 1}], indirect=True)
-def test_both_releases_take_turns_without_conflicts_or_changes(cluster: MixedCluster, old: str) -> None:
+def test_releases_take_turns_without_conflicts_or_changes(cluster: MixedCluster, release: Released, old: str) -> None:
     def take_turns(stage: str, first: str, second: str) -> dict[str, int]:
         before, after = (
             json.loads(output_of(python, "-c", PROGRAM, cluster.addresses[1], f"{stage} {turn}"))
@@ -53,13 +52,11 @@ def test_both_releases_take_turns_without_conflicts_or_changes(cluster: MixedClu
         return {name: attempts for name, (attempts, _) in after.items()}
 
     cluster.start_all(old)
-    stored = take_turns("old", old, sys.executable)
-    assert {name for name, attempts in stored.items() if attempts == 10} == {
-        "nightly",
-        "mail",
-        "mail@once",
-        "mail@always",
-    }
+    # Today's SDK does not work with the nodes of 1.0.0.
+    stored = take_turns("old", old, NEW if release == PREVIOUS else PREVIOUS.python)
+    default = 10 if release.level >= LONG_RETRIES else 3
+    assert stored["plain"] == default
+    assert {stored[name] for name in ("nightly", "mail", "mail@once", "mail@always")} == {10}
     cluster.replace(1, NEW)
     cluster.wait_level(HIGHEST)
-    assert take_turns("new", sys.executable, old) == stored | {"old 1": 3, "new 0": 10}
+    assert take_turns("new", NEW, PREVIOUS.python) == stored | {"old 1": default, "new 0": 10}

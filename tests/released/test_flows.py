@@ -11,7 +11,7 @@ from tests.conformance.builds import PROGRAMS
 from tests.conformance.flows.directed import World, held
 from tests.conformance.flows.scripts import RESULTS, ask, block, drain, inside, retried, sleep, spawn, step, wait
 from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import FOURTH, PREVIOUS
+from tests.released.releases import EIGHTH, FOURTH, PREVIOUS
 from tests.waiting import DEADLINE_S, eventually
 
 pytestmark = [
@@ -24,7 +24,7 @@ TIMEOUT = block("try", wait("late", ms=1), otherwise=[step("remind")])
 
 def interpreter(python: str) -> list[str]:
     """Returns the command that interprets scripts. Release 0.4.0 spells `astep` as `step_async`, and so on."""
-    if python in (NEW, PREVIOUS.python):
+    if python in (NEW, PREVIOUS.python, EIGHTH.python):
         return [python, str(PROGRAMS / "flows.py")]
     source = (PROGRAMS / "flows.py").read_text().replace(".await_(", ".await(")
     return [python, "-c", re.sub(r"\.a(step|spawn|results|cancel|patched|wait|wait_any)\(", r".\1_async(", source)]
@@ -32,7 +32,7 @@ def interpreter(python: str) -> list[str]:
 
 def lenient_interpreter() -> list[str]:
     source = (PROGRAMS / "flows.py").read_text().replace("handler(HANDLER)", "handler(HANDLER, strict=False)")
-    return [PREVIOUS.python, "-c", source]
+    return [EIGHTH.python, "-c", source]
 
 
 @pytest.mark.parametrize("release", [FOURTH], ids=str)
@@ -67,9 +67,10 @@ async def test_parents_that_wait_during_the_upgrade_continue(cluster: MixedClust
         assert [(await flow.execution()).journal.warning for flow in (parent, timed, dead)] == [""] * 3
 
 
+@pytest.mark.parametrize("release", [EIGHTH], ids=str)
 async def test_a_flow_that_was_not_strict_continues_or_fails_before_any_effect(cluster: MixedCluster, old: str) -> None:
     cluster.start_all(old)
-    cluster.wait_level(PREVIOUS.level)
+    cluster.wait_level(EIGHTH.level)
     async with Client([node := cluster.addresses[1]], timeout_s=DEADLINE_S) as client:
         world = World(client, node)
         child, undone = world.define(step("child")), block("try", step("charge"), otherwise=[step("undo")])
@@ -128,29 +129,21 @@ async def test_no_rollout_changes_a_steps_key_between_its_tries(cluster: MixedCl
             async with world.worker(interpreter(python)) as worker:
                 await flow.has_asked(name)
                 await drain(worker)
-        (run_key,) = {*flow.keys["run"]}
-        assert flow.keys["card"] == [run_key] * 2
-
-        # The old worker does not know the key of the begun step, so it must leave that step to a new worker.
-        async def has_found_the_step_busy() -> bool:
-            return any("claimed the key" in attempt.error for attempt in (await flow.execution()).attempts)
-
-        async with world.worker(interpreter(old)) as worker:
-            await eventually(has_found_the_step_busy, "the old worker has snoozed", every_s=0.1)
-            await drain(worker)
-        async with world.worker(interpreter(NEW)):
+        async with world.worker(interpreter(old)):
             assert await flow.notes() == ["run", "card", "ship"]
-        first, second = flow.keys["ship"]
-        assert first == second != run_key
+        keys = [flow.keys[name] for name in ("card", "ship")]
+        assert keys == [[first] * 2 for first, _ in keys]
+        assert len({*flow.keys["run"], *flow.keys["card"], *flow.keys["ship"]}) == 3
 
 
-async def test_new_workers_run_flows_before_during_and_after_the_upgrade(cluster: MixedCluster, old: str) -> None:
+@pytest.mark.parametrize("release", [EIGHTH], ids=str)
+async def test_flows_without_detailed_journals_keep_their_order_and_keys(cluster: MixedCluster, old: str) -> None:
     cluster.start_all(old)
-    cluster.wait_level(PREVIOUS.level)
+    cluster.wait_level(EIGHTH.level)
     async with Client([node := cluster.addresses[1]], timeout_s=DEADLINE_S) as client:
         world = World(client, node)
         ordered = block("collect", retried("a", 2), step("b"))
-        async with world.worker(interpreter(NEW)) as worker:
+        async with world.worker(interpreter(PREVIOUS.python)) as worker:
             script = ask("run"), ordered, sleep(1, name="trial"), wait("go"), step("ship")
             flow = await world.start(*script, **held("a", "b"))
             await flow.has_asked("a", "b")

@@ -23,7 +23,10 @@ LAST_TABLE_OF_LEVEL = {
     6: "key_sets",
     7: "key_sets",
     8: "key_sets",
+    9: "key_sets",
 }
+# Only the levels below the lowest put rows into these tables, so a cluster that begins above it never has any.
+SEALED_TABLES = {"names", "ready", "executions", "execution_columns", "results", "crew_turns", "suspects"}
 # The previous release's level shares the most code with the open level, so the short run has its logs.
 EACH_RELEASE = [pytest.param(one, marks=[pytest.mark.suite("short")] * (one == PREVIOUS)) for one in RELEASES]
 
@@ -68,7 +71,8 @@ def test_golden_logs_hold_every_command_and_table_of_their_level(release: Releas
     )
     known -= {name for name, level in table.FIRST_LEVELS.items() if level > release.level}
     assert known - commands == ({"set_level"} if release == FIRST else set())
-    assert tables == set(TABLE_NAMES[: TABLE_NAMES.index(LAST_TABLE_OF_LEVEL[release.level]) + 1])
+    unused = SEALED_TABLES if release.level > levels.LOWEST else set()
+    assert tables == set(TABLE_NAMES[: TABLE_NAMES.index(LAST_TABLE_OF_LEVEL[release.level]) + 1]) - unused
     assert seeds >= 5
 
 

@@ -1,38 +1,47 @@
-"""A relay delivers signals while the cluster is below the level at which each row is an event of its own."""
+"""The sends, signals and cancels that the previous release has left in an outbox are relayed in their order."""
 
+import sys
 from pathlib import Path
 
-import pytest
 import sqlalchemy as sql
 
-from raftsched.client import App
+from raftsched.client import App, JobState, current_context
 from raftsched.outbox import Backlog
 from raftsched.outbox.sqlalchemy import Outbox
-from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import PREVIOUS
+from raftsched.testing import LocalCluster
+from tests.released.releases import PREVIOUS, output_of
+from tests.waiting import DEADLINE_S
 
-pytestmark = pytest.mark.cluster
+# The release is imported from its wheel, because its own environment lacks SQLAlchemy.
+WRITER = """
+import sys
+wheel, url = sys.argv[1:]
+sys.path.insert(0, wheel)
+import sqlalchemy as sql
+from raftsched.client import App
+from raftsched.outbox.sqlalchemy import Outbox
+task = App().task(name="checkout")(lambda order: None)
+rows = [task.using(job_name=f"order-{order}").prepare(order) for order in (7, 8)]
+rows += [task.prepare_signal("paid", {"cents": 999}, job="order-7"), task.prepare_cancel(job="order-8")]
+metadata = sql.MetaData()
+outbox, engine = Outbox(metadata), sql.create_engine(url)
+metadata.create_all(engine)
+with engine.begin() as connection:
+    outbox.add(connection, *rows)
+"""
 
 
-@pytest.mark.parametrize("release", [PREVIOUS], ids=str)
-@pytest.mark.parametrize("cluster", [{"nodes": 1}], indirect=True)
-@pytest.mark.parametrize("nodes", ["old", "held"])
-def test_an_equal_repeat_is_dropped(cluster: MixedCluster, old: str, nodes: str, tmp_path: Path) -> None:
-    cluster.install(1, old)
-    cluster.start()
-    if nodes == "held":
-        cluster.wait_level(PREVIOUS.level)
-        cluster.configure(1, "[upgrade]\nhold = true")
-        cluster.replace(1, NEW)
-    metadata, app = sql.MetaData(), App([cluster.addresses[1]])
-    outbox, engine = Outbox(metadata), sql.create_engine(f"sqlite:///{tmp_path}/shop.db", poolclass=sql.NullPool)
-    task = app.task(name="checkout")(lambda: None)
-    metadata.create_all(engine)
-    with app.client as client:
-        job_id = task.send().job_id
-        signal = task.prepare_signal("paid", 1, job=job_id)
-        with engine.begin() as connection:
-            outbox.add(connection, signal, signal, task.prepare_cancel(key="none"))
-        relay = outbox.relay(engine, client)
-        assert (relay.hand_over(), relay.backlog()) == (3, Backlog(0, None, 0))
-        assert not client.signal(job_id, "paid", 1)
+def test_a_stored_signal_and_a_stored_cancel_reach_their_jobs(tmp_path: Path) -> None:
+    url, app = f"sqlite:///{tmp_path}/shop.db", App()
+
+    @app.task(name="checkout")
+    def checkout(order: int) -> list[int]:
+        return [order, current_context().wait(signal="paid")["cents"]]
+
+    output_of(sys.executable, "-c", WRITER, PREVIOUS.wheel, url)
+    with LocalCluster(app):
+        relay = Outbox(sql.MetaData()).relay(sql.create_engine(url, poolclass=sql.NullPool), app.client)
+        assert (relay.hand_over(), relay.backlog()) == (4, Backlog(0, None, 0))
+        jobs = {job.name: job for job in app.client.list(linearizable=True)}
+        assert checkout.sent(jobs["order-7"].id).result(DEADLINE_S) == [7, 999]
+        assert jobs["order-8"].state == JobState.CANCELLED

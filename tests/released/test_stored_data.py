@@ -4,11 +4,12 @@ import asyncio
 import json
 import shutil
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 
 import pytest
 
-from raftsched.client import Client, InvalidField, JobState, KeyWrite, Role, Task, Worker
+from raftsched.client import Client, ExecutionState, InvalidField, JobState, KeyWrite, LimitScope, Role, Task, Worker
 from raftsched.model import levels
 from tests.cluster.commands import command
 from tests.released import stored
@@ -71,8 +72,8 @@ async def _read_and_resume(facts: dict, addresses: list[str]) -> None:
         app.handler("ok")(stored.ok)
         app.handler("traced")(stored.traced)
         app.handler("parent")(stored.parent)
-        app.handler("flow")(stored.flow)
-        app.handler("resumed")(stored.resumed)
+        for handler in (stored.flow, stored.resumed, stored.detailed, stored.undone, stored.loops):
+            app.handler(handler.__name__)(handler)
         remind = stored.reminders(app)
         serving = asyncio.create_task(app.serve())
         workflow = facts["ids"]["workflows"]["once"]
@@ -93,6 +94,9 @@ async def _read_and_resume(facts: dict, addresses: list[str]) -> None:
             await _resume_level_7(client, remind, facts["ids"]["jobs"], facts["ids"]["level 7"])
         if "level 8" in facts["ids"]:
             await _resume_level_8(client, remind, facts["ids"]["jobs"], facts["ids"]["level 8"])
+        if "level 9" in facts["ids"]:
+            await _resume_flows_of_level_9(client, facts["ids"]["jobs"], facts["ids"]["level 9"])
+            await _resume_jobs_of_level_9(client, facts["ids"]["jobs"], facts["ids"]["level 9"])
         app.stop()
         await serving
 
@@ -148,6 +152,53 @@ async def _resume_level_8(client: Client, remind: Task, jobs: dict[str, int], fa
     assert result.pop("exported at") < facts["filled at"], "the large step ran again"
     assert result == {"exported": stored.LARGE}
     assert await remind.recurring("8/course", cron="* * * * * *", max_runs=1).aschedule("course") is None
+
+
+async def _resume_flows_of_level_9(client: Client, jobs: dict[str, int], facts: dict) -> None:
+    """Checks a step's tries, the order of concurrent steps, the cleanups, and a round with its queued signal."""
+    await client.signal(jobs["detailed flow"], "shipped")
+    result = await client.wait_value(jobs["detailed flow"])
+    assert result.pop("charged at") < facts["filled at"], "the retried step ran again"
+    assert result == {"ended": ["fast", "slow"]}
+    await client.cancel(jobs["has a cleanup"])
+    for title in ("has a cleanup", "is cleaning up"):
+        cleanups = await eventually(partial(_values_of_children, client, facts["flows"][title]), "a cleanup has run")
+        assert [one["got"] for one in cleanups] == ["refund"]
+    for name in ("end-2", "end-3"):
+        await client.signal(jobs["looping flow"], name)
+    assert await client.wait_value(jobs["looping flow"]) == ["a", "b", "b"]
+
+
+async def _values_of_children(client: Client, execution_id: int) -> list:
+    return [await client.wait_value(child.job_id) async for child in client.children(execution_id)]
+
+
+async def _resume_jobs_of_level_9(client: Client, jobs: dict[str, int], facts: dict) -> None:
+    """Checks an inherited limit, a request id, the dead letter of a replaced job, and a schedule's standing."""
+    await client.put_limit(LimitScope.TENANT, "*", rate_per_s=0.001, burst=1)
+    await client.wait_result(await client.create("ok", tenant="heir"))
+    throttled = await client.create("ok", tenant="heir")
+
+    async def has_inherited_the_rate() -> bool:
+        return "is limited to a rate of 0.001" in (await client.explain(throttled.id)).summary
+
+    await eventually(has_inherited_the_rate, "the tenant's second job waits for the default limit's rate")
+    again = await client.create("ok", run_at=stored.FAR, retention=stored.FOR_EVER, request_id="r due in 2099")
+    assert again.id == jobs["request id until due"]
+    (replay,) = await client.replay([facts["retired dead letter"]])
+
+    async def successor_has_run() -> bool:
+        return (await client.get_execution(replay)).state == ExecutionState.SUCCEEDED
+
+    async def has_recovered() -> bool:
+        return await stored.unsuccessful_run(client) is None
+
+    await eventually(successor_has_run, "the successor's handler has run the replay")
+    assert not await has_recovered()
+    await client.update(jobs["failing schedule"], handler="ok")
+    await client.resume(jobs["failing schedule"])
+    await eventually(has_recovered, "a success has ended the schedule's standing")
+    await client.pause(jobs["failing schedule"])
 
 
 async def _search_and_explain(client: Client, jobs: dict[str, int], workflows: dict[str, int]) -> None:

@@ -1,4 +1,4 @@
-"""Programs that were written against a release still find its messages, functions, commands and options."""
+"""Programs that were written against the previous release still find its messages, functions, commands and options."""
 
 import re
 from pathlib import Path
@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.conformance.builds import typescript_tools
-from tests.released.releases import RELEASES, ROOT, Released, output_of
+from tests.released.releases import PREVIOUS, RELEASES, ROOT, output_of
 from tests.released.surface import breaks, surface
 
 # The internal protos must keep their wire format, but not their names. These patterns apply the current names to the
@@ -32,9 +32,8 @@ INTERNAL_RENAMES = {
 
 
 @pytest.mark.suite("short")
-@pytest.mark.parametrize("release", RELEASES, ids=str)
-def test_api_sdk_and_command_line_keep_their_surface(release: Released) -> None:
-    assert breaks(release.document("surface"), surface()) == []
+def test_api_sdk_and_command_line_keep_their_surface() -> None:
+    assert breaks(PREVIOUS.document("surface"), surface()) == []
 
 
 A, B = ["a", "POSITIONAL_OR_KEYWORD", ""], ["b", "POSITIONAL_OR_KEYWORD", "1"]

@@ -9,7 +9,7 @@ from raftsched.client import Worker
 from raftsched.model.levels import HIGHEST
 from raftsched.outbox.table import new_rows
 from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import PREVIOUS, THIRD, output_of
+from tests.released.releases import EIGHTH, PREVIOUS, THIRD, output_of
 
 pytestmark = pytest.mark.cluster
 
@@ -42,7 +42,11 @@ print(json.dumps([one.job_id for one in sent] + [len([*app.client.list(lineariza
 # Release 0.3.0 is the last that does not sort sets, so its requests differ most from today's.
 @pytest.mark.parametrize(
     ("release", "nodes"),
-    [(THIRD, "old"), *(pytest.param(PREVIOUS, nodes, marks=pytest.mark.soak) for nodes in ("old", "new"))],
+    [
+        (THIRD, "old"),
+        (EIGHTH, "old"),
+        *(pytest.param(PREVIOUS, nodes, marks=pytest.mark.soak) for nodes in ("old", "new")),
+    ],
     ids=str,
 )
 @pytest.mark.parametrize("cluster", [{"nodes": 1}], indirect=True)

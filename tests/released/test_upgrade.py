@@ -12,7 +12,7 @@ import pytest
 from raftsched.client import Broadcast, SyncClient
 from raftsched.common.version import VERSION
 from raftsched.internal.v1.command_pb2 import Command
-from raftsched.model.levels import HIGHEST, RELEASE_OF_LEVEL
+from raftsched.model.levels import HIGHEST, LOWEST, RELEASE_OF_LEVEL
 from raftsched.raft.entries import content_of
 from raftsched.raft.log import RaftLog
 from raftsched.store import keys
@@ -117,6 +117,27 @@ def test_a_pinned_level_allows_the_rollback_of_one_node_and_of_all(cluster: Mixe
     cluster.replace(2, old)
     cluster.replace(1, old)
     assert {status.version for status in cluster.statuses().values()} == {str(PREVIOUS)}
+    load.finish()
+
+
+@pytest.mark.parametrize("cluster", [{"nodes": 1}], indirect=True)
+def test_a_new_cluster_with_a_pinned_level_can_be_rolled_back(cluster: MixedCluster, old: str) -> None:
+    cluster.start_all(NEW, PIN_LEVEL)
+    cluster.wait_level(BEFORE)
+    job = cluster.api.create(recorded_job("kept")).job
+    cluster.replace(1, old)
+    assert ([one.id for one in cluster.api.list_jobs()], cluster.levels()) == ([job.id], {BEFORE})
+
+
+def test_a_cluster_that_was_pinned_at_the_lowest_level_rises_through_all(cluster: MixedCluster, old: str) -> None:
+    cluster.start_all(old, PIN_LEVEL)
+    # Today's SDK does not work at that level.
+    load = Load(cluster, old, per_second=100, new=old)
+    for number in cluster.nodes:
+        cluster.wait_level(LOWEST)
+        cluster.replace(number, NEW)
+        load.wait_progress()
+    cluster.wait_level(HIGHEST)
     load.finish()
 
 

@@ -18,6 +18,7 @@ from raftsched.dispatch import tick_loop
 from raftsched.model import levels
 from raftsched.model.retention import RetentionSettings, SizeBudget
 from raftsched.v1.cluster_pb2 import NODE_HEALTH_SERVING as SERVING
+from tests.released.releases import PREVIOUS, Released
 from tests.sim.actors import deployments
 from tests.sim.actors.access_admin import AccessAdmin
 from tests.sim.actors.alert_rules import AlertRules
@@ -106,6 +107,7 @@ class Settings:
     has_blocks: bool = False
     # The fraction of `fault_s` in which nodes run mixed releases. With 0, all nodes start on the current release.
     upgrade_share: float = 0.0
+    upgrades_from: Released = PREVIOUS
     # How far all clocks are ahead for a while, before they are corrected.
     ahead_ms: int = 0
     # Whether all nodes stop for long times; see outages.py.
@@ -322,9 +324,9 @@ class Simulation:
             workers=self.workers,
             clients=[client.number for client in self.clients],
         )
-        ready_s = settings.upgrade_share * settings.fault_s
+        old, ready_s = settings.upgrades_from, settings.upgrade_share * settings.fault_s
         self._upgrades = (
-            Upgrades(self.nodes, self.timeline, self.witness, self._rng("upgrades"), ready_s=ready_s)
+            Upgrades(self.nodes, self.timeline, self.witness, self._rng("upgrades"), old=old, ready_s=ready_s)
             if ready_s
             else None
         )

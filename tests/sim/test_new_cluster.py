@@ -1,6 +1,7 @@
 """A new cluster applies its first entry, and so every command, at its members' highest common level."""
 
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -8,7 +9,8 @@ import pytest
 from raftsched.model import levels
 from raftsched.model.levels import Release
 from raftsched.v1 import job_pb2
-from tests.sim.faults.upgrades import NEW, OLD, PINNED
+from tests.released.releases import EIGHTH, PREVIOUS
+from tests.sim.faults.upgrades import NEW, PINNED, simulated
 from tests.sim.simulation import Settings, Simulation
 from tests.sim.world.calls import CallResult
 from tests.sim.world.node import SimNode
@@ -52,7 +54,13 @@ def cluster(tmp_path: Path) -> Iterator[NewCluster]:
 
 @pytest.mark.parametrize(
     ("release", "level"),
-    [(OLD, levels.LOWEST), (PINNED, levels.LOWEST), (NEW, levels.HIGHEST)],
+    [
+        (simulated(EIGHTH), levels.LEVEL_8),
+        (simulated(PREVIOUS), PREVIOUS.level),
+        (replace(simulated(PREVIOUS), pins_level=True), PREVIOUS.level - 1),
+        (PINNED, PREVIOUS.level),
+        (NEW, levels.HIGHEST),
+    ],
     ids=str,
 )
 def test_a_member_that_starts_late_counts(cluster: NewCluster, release: Release, level: int) -> None:

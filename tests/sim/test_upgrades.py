@@ -10,7 +10,8 @@ from raftsched.node.upgrade import Upgrade
 from raftsched.state.commands import table
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Result
-from tests.released.releases import PREVIOUS
+from tests.released.golden import Log
+from tests.released.releases import EIGHTH, PREVIOUS, Released
 from tests.sim.faults.plan import FaultPlan
 from tests.sim.faults.upgrades import NEW
 from tests.sim.simulation import Settings, simulate
@@ -19,19 +20,26 @@ from tests.sim.world.timeline import Violation
 CALM = Settings(fault_s=12.0, plan=FaultPlan(groups=()), upgrade_share=0.8)
 
 
-@pytest.mark.parametrize(("seed", "has_bursts"), [(106, True), (107, True), (108, False)])
-def test_a_cluster_keeps_its_promises_while_it_is_upgraded_under_faults(seed: int, has_bursts: bool) -> None:
-    drawn = Settings.drawn(seed, fault_s=45.0)
+@pytest.mark.parametrize(
+    ("seed", "has_bursts", "old"),
+    [(106, True, PREVIOUS), (108, False, PREVIOUS), (107, True, EIGHTH), (108, False, EIGHTH)],
+    ids=str,
+)
+def test_a_cluster_keeps_its_promises_while_it_is_upgraded_under_faults(
+    seed: int, has_bursts: bool, old: Released
+) -> None:
+    drawn = replace(Settings.drawn(seed, fault_s=45.0), upgrades_from=old)
     simulate(seed, settings=replace(drawn, upgrade_share=0.4, client_pause_s=(1.0, 6.0), has_bursts=has_bursts))
 
 
 def test_the_previous_release_replays_with_the_small_sizes_of_a_seed() -> None:
-    simulate(1, settings=replace(CALM, has_bursts=True))
+    simulate(1, settings=replace(CALM, has_bursts=True, has_tiny_head_log=True))
 
 
 def test_a_size_that_the_previous_release_does_not_define_is_an_error() -> None:
-    with pytest.raises(AssertionError, match=r"does not define raftsched\.state\.machine\.NO_SUCH_SIZE"):
-        PREVIOUS.run("-m", "tests.released.golden", "raftsched.state.machine.NO_SUCH_SIZE=1")
+    log = Log("empty", [], constants={"raftsched.state.machine.NO_SUCH_SIZE": 1})
+    with pytest.raises(AssertionError, match="does not have the attribute 'NO_SUCH_SIZE'"):
+        PREVIOUS.run("-m", "tests.released.golden", given=log.line())
 
 
 def test_a_row_that_is_written_before_its_level_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:

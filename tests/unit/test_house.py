@@ -254,7 +254,7 @@ def test_only_the_pages_on_upgrading_name_an_earlier_release_or_a_level() -> Non
     pages = ("upgrade.md", "compatibility.md", "benchmarks.md")
     exempt = (*pages, "model/levels.py", "store/settled.py", "conversion/*.py", "client/errors.py")
     files = [*(ROOT / "docs").rglob("*.md"), *(ROOT / "proto").rglob("*.proto"), *own_python_files("src")]
-    named = re.compile(r"(?<![\d.])(?:0\.[1-7]|1\.0)\.0(?![.\d]*\d)|\b[Ll]evels? [1-9]\b")
+    named = re.compile(r"(?<![\d.])(?:0\.[1-7]|[12]\.0)\.0(?![.\d]*\d)|\b[Ll]evels? [1-9]\b")
     found = {str(path): named.findall(path.read_text()) for path in files if not any(map(path.match, exempt))}
     assert not {path: names for path, names in found.items() if names}
 

@@ -1,4 +1,4 @@
-"""Simulates rolling upgrades and rollbacks between the previous release and the current one, during the other faults.
+"""Simulates rolling upgrades and rollbacks between an earlier release and the current one, during the other faults.
 
 A cluster's level selects its replicated behaviour, and rises once all nodes can run the next level. A simulated old
 node is the current code, advertising only the old release's level. That alone cannot reveal a change that lacks its
@@ -8,29 +8,34 @@ level check. So the real old release afterwards replays the entries of its level
 import random
 from dataclasses import replace
 
-from raftsched.model.levels import Release
+from raftsched.model.levels import LOGGED_HEADS, Release
 from raftsched.raft.membership import Membership
 from raftsched.state.machine import Machine
+from raftsched.store.jobs import head_log
 from tests.released.golden import Log
-from tests.released.releases import PREVIOUS
+from tests.released.releases import Released
 from tests.sim.checks.witness import Witness
-from tests.sim.faults import backlogs
+from tests.sim.faults import backlogs, tiny_head_log
 from tests.sim.world.node import SimNode
 from tests.sim.world.timeline import SECOND_US, Timeline, Violation
 
-OLD = Release(str(PREVIOUS), highest=PREVIOUS.level)
 NEW = Release("today")
 PINNED = replace(NEW, pins_level=True)
 
 STEP_S = (1.0, 8.0)
 
 # The state machine's sizes that some seeds shrink, with their production values. They affect the stored bytes, so the
-# replay must use the same values. It fails if the previous release has no constant of that name.
+# replay must use the same values. It fails if the old release has no constant of that name.
 _SIZES = {
     (module, name): getattr(module, name)
     for module, name, _ in backlogs._SMALL
     if module.__name__.startswith(("raftsched.state.", "raftsched.store."))
 }
+_HEAD_LOG_SIZES = {(head_log, name): getattr(head_log, name) for name in tiny_head_log.CONSTANTS}
+
+
+def simulated(old: Released) -> Release:
+    return Release(str(old), highest=old.level)
 
 
 class Upgrades:
@@ -41,8 +46,16 @@ class Upgrades:
     """
 
     def __init__(
-        self, nodes: list[SimNode], timeline: Timeline, witness: Witness, rng: random.Random, *, ready_s: float
+        self,
+        nodes: list[SimNode],
+        timeline: Timeline,
+        witness: Witness,
+        rng: random.Random,
+        *,
+        old: Released,
+        ready_s: float,
     ) -> None:
+        self._old, self._old_level = old, old.level
         self._nodes = nodes
         self._timeline = timeline
         self._witness = witness
@@ -54,7 +67,7 @@ class Upgrades:
         self._old_log = Log("simulation", [])
         self._has_risen = False
         for node in nodes:
-            node.release = OLD
+            node.release = simulated(old)
         witness.on_new_entry = self._applied
 
     def start(self) -> None:
@@ -68,15 +81,16 @@ class Upgrades:
 
     def compare_with_previous_release(self) -> None:
         """Raises Violation if the real old release reaches another state when it replays the entries of its level."""
-        shrunk = [
-            f"{module.__name__}.{name}={getattr(module, name)}"
-            for (module, name), usual in _SIZES.items()
+        sizes = _SIZES | (_HEAD_LOG_SIZES if self._old_level >= LOGGED_HEADS else {})
+        shrunk = {
+            f"{module.__name__}.{name}": getattr(module, name)
+            for (module, name), usual in sizes.items()
             if getattr(module, name) != usual
-        ]
-        replay = PREVIOUS.run("-m", "tests.released.golden", *shrunk, given=self._old_log.line())
+        }
+        replay = self._old.run("-m", "tests.released.golden", given=replace(self._old_log, constants=shrunk).line())
         for index, digest in Log.of_line(replay).digests:
             if not self._witness.has_state_at(index, bytes.fromhex(digest)):
-                raise Violation(f"release {PREVIOUS} has another state at {index}: a change is not behind its level")
+                raise Violation(f"release {self._old} has another state at {index}: a change is not behind its level")
 
     def _later(self) -> None:
         self._timeline.after(int(self._rng.uniform(*STEP_S) * SECOND_US), self._step)
@@ -85,7 +99,7 @@ class Upgrades:
         if self._timeline.now_s < self._ready_s and not self._has_risen:
             node = self._rng.choice(self._nodes)
             forward = PINNED if node is self._pinned_node else NEW
-            self._install(node, self._rng.choice((OLD, forward, forward)))
+            self._install(node, self._rng.choice((simulated(self._old), forward, forward)))
         elif left := [node for node in self._nodes if node.release != NEW]:
             self._install(self._rng.choice(left), NEW)
         else:
@@ -104,7 +118,7 @@ class Upgrades:
             node.stop() if node.is_responsive and self._rng.random() < 0.5 else node.crash()
 
     def _applied(self, machine: Machine, entry: bytes) -> None:
-        if machine.level <= OLD.highest:
+        if machine.level <= self._old_level:
             self._old_log.entries.append(entry)
             self._old_log.terms.append(machine.applied_term)
             if machine.counters.unintelligible:
