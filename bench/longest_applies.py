@@ -25,9 +25,9 @@ from pathlib import Path
 from typing import Any
 
 from bench.apply_hot_path import QUEUE, START_MS
-from bench.support.creates import convert_request
 from bench.support.machine import describe_run
 from bench.support.single_machine import DAY_MS, Bench, ack, fail, profile
+from raftsched.api.jobs.creation import convert_request
 from raftsched.api.jobs.interning_ahead import interning_commands, profiles_of
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.dispatch.fire_loop import FIRE_LIMIT

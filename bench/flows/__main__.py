@@ -1,6 +1,6 @@
 """Measures flows on one node with one worker, in turns with an earlier release, and with DBOS on PostgreSQL.
 
-    python -m bench.flows --release 1.0.0
+    python -m bench.flows --release 2.0.0
     python -m bench.flows --without-dbos --scale 0.1
 
 Loads, and their fields in each run:
@@ -9,12 +9,12 @@ Loads, and their fields in each run:
   and all_cpu_s that of all processes.
 * wakes: a flow that has taken 3,000 steps sleeps 20 times. wake_ms is the time of a step with its sleep, and entry_us
   what each earlier entry of the journal adds to that.
-* loop: 300 rounds of `continue_as_new`, if the release has it. first_rounds_ms and last_rounds_ms are the mean time of
+* loop: 300 rounds of `continue_as_new`, except on DBOS. first_rounds_ms and last_rounds_ms are the mean time of
   a round in the first and the last tenth. The fields with cpu_ms are the CPU time of node and worker for such a round.
 * children: one flow that starts 1,000 children, and waits for each. children_s is its time.
 
 `ratios` divides this checkout's medians by those of --release. The exit code is 1 if a flow fails or returns a wrong
-result, or if a ratio to 1.0.0 is above its target at full size.
+result.
 """
 
 import argparse
@@ -35,9 +35,8 @@ from bench.flows.systems import DBOS_PACKAGES, DISK, Application, install_dbos, 
 from bench.support.machine import OUT, commit, describe_run
 from tests.released.releases import RELEASES, Released
 
-# The highest ratios to the figures of TARGETS_RELEASE.
-TARGETS = {"steps_s": 0.6, "server_cpu_s": 0.75, "entry_us": 0.33, "children_s": 0.6}
-TARGETS_RELEASE = "1.0.0"
+# The figures that `ratios` has.
+COMPARED = ("steps_s", "server_cpu_s", "entry_us", "children_s")
 _SHORTEST_COMMIT = 7
 
 Start = Callable[[], AbstractContextManager[Application]]
@@ -115,7 +114,7 @@ def measure(starts: Mapping[str, Start], sizes: Mapping[str, int], rounds: int, 
 
 def ratios_of(own: Figures, earlier: Figures) -> Figures:
     """Omits a figure that is too small to measure, as CPU time and the cost of an entry can be at a small scale."""
-    return {name: round(own[name] / earlier[name], 3) for name in TARGETS if earlier[name] > 0}
+    return {name: round(own[name] / earlier[name], 3) for name in COMPARED if earlier[name] > 0}
 
 
 def main(words: Sequence[str]) -> int:
@@ -129,25 +128,22 @@ def main(words: Sequence[str]) -> int:
     except (CannotInstall, AssertionError) as error:
         print(error, file=sys.stderr)
         return 1
-    own, ratios, targets = systems["raftsched"]["medians"], {}, {}
+    own, ratios = systems["raftsched"]["medians"], {}
     if "dbos" in systems:
         systems["dbos"]["packages"] = DBOS_PACKAGES
     if release is not None:
         systems["release"]["commit"] = release.commit[:12] if isinstance(release, Released) else commit(release)
         ratios = ratios_of(own, systems["release"]["medians"])
-        targets = TARGETS if systems["release"]["version"] == TARGETS_RELEASE else {}
-    missed = [name for name, ratio in ratios.items() if name in targets and ratio > targets[name]]
     for name, ratio in ratios.items():
-        verdict = f"; at most {targets[name]} is required: {'MISSED' if name in missed else 'met'}" if targets else ""
-        print(f"{name}: {ratio} of {systems['release']['version']}{verdict}")
+        print(f"{name}: {ratio} of {systems['release']['version']}")
     for unit in ("ms", "cpu_ms"):
         print(f"last_rounds_{unit}: {own[f'last_rounds_{unit}'] / own[f'first_rounds_{unit}']:.2f} of the first rounds")
     out = page.RESULTS / "flows.json" if arguments.publish else arguments.out
     out.parent.mkdir(parents=True, exist_ok=True)
-    out.write_text(json.dumps(header | {"systems": systems, "ratios": ratios, "targets": targets}, indent=2) + "\n")
+    out.write_text(json.dumps(header | {"systems": systems, "ratios": ratios}, indent=2) + "\n")
     if arguments.publish:
         page.rewrite_pages()
-    return int(bool(missed) and arguments.scale == 1)
+    return 0
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The flows on raftsched. A worker imports this module, and running it sends them. It also runs on earlier releases."""
+"""The flows on raftsched. A worker imports this module, and running it sends them. The previous release runs it too."""
 
 import importlib.metadata
 import os
@@ -8,7 +8,6 @@ from typing import Any
 
 from bench.flows.protocol import SLEEP_S, TIMEOUT_S, WAKES, serve
 from raftsched import App, current_context
-from raftsched.client import Context
 
 app = App(concurrency=200, send_timeout=60)
 # For each round of the running loop, the time and the CPU time of node and worker at its start, in seconds. In the
@@ -76,7 +75,5 @@ def run(flow: Any, size: int, count: int) -> list[Any]:
 
 
 if __name__ == "__main__":
-    flows = {"steps": steps, "children": children, "wakes": wakes}
-    if hasattr(Context, "continue_as_new"):
-        flows["loop"] = loop
+    flows = {"steps": steps, "children": children, "wakes": wakes, "loop": loop}
     serve(importlib.metadata.version("raftsched"), flows, run)

@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bench.midnight.load import FAILING_SHARE, HANDLERS, TENANTS, settings_of
-from bench.support.creates import convert_request
+from raftsched.api.jobs.creation import convert_request
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.client import JobSpec
 from raftsched.client.messages.batches import Batcher

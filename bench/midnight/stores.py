@@ -30,9 +30,9 @@ from bench.midnight.load import (
     Load,
     hourly,
 )
-from bench.support.creates import convert_request
 from bench.support.progress import Progress
 from raftsched import __version__
+from raftsched.api.jobs.creation import convert_request
 from raftsched.api.schedules.recurrence import no_calendar
 from raftsched.api.workflows.convert import create_workflow_command
 from raftsched.client import JobSpec

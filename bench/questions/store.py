@@ -19,9 +19,9 @@ from bench.midnight.columns import Templates, draw
 from bench.midnight.load import QUEUES, ZONES, Load
 from bench.midnight.state import report
 from bench.midnight.stores import DUE_MS, cached, create_jobs, filling
-from bench.support.creates import convert_request
 from bench.support.progress import Progress
 from raftsched import __version__
+from raftsched.api.jobs.creation import convert_request
 from raftsched.api.named_schedules.commands import Portion, command_of
 from raftsched.api.named_schedules.edits import Changes
 from raftsched.api.schedules.recurrence import no_calendar

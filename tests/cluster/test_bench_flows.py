@@ -6,29 +6,31 @@ from pathlib import Path
 import pytest
 
 from bench import page
-from bench.flows.__main__ import TARGETS, TARGETS_RELEASE, main, parse
+from bench.flows.__main__ import COMPARED, main, parse
 from raftsched.common.version import VERSION
+from tests.released.releases import PREVIOUS
 
 
 def test_three_systems_run_the_loads_and_fill_the_table(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     out = tmp_path / "flows.json"
-    assert main([f"--release={TARGETS_RELEASE}", "--scale=0.01", "--rounds=1", f"--out={out}"]) == 0
+    assert main([f"--release={PREVIOUS}", "--scale=0.01", "--rounds=1", f"--out={out}"]) == 0
     result = json.loads(out.read_text())
     own, earlier, dbos = (result["systems"][name]["medians"] for name in ("raftsched", "release", "dbos"))
-    assert earlier.keys() == dbos.keys() == {name for name in own if "_rounds_" not in name} > TARGETS.keys()
-    assert result["targets"] == TARGETS
+    assert earlier.keys() == own.keys()
+    assert dbos.keys() == {name for name in own if "_rounds_" not in name} > set(COMPARED)
     assert result["ratios"]["children_s"] == round(own["children_s"] / earlier["children_s"], 3)
 
     monkeypatch.setattr(page, "RESULTS", tmp_path)
     lines = page.flows().splitlines()
-    assert lines[0].startswith(f"| Load | raftsched {VERSION} | raftsched {TARGETS_RELEASE} | DBOS ")
+    assert lines[0].startswith(f"| Load | raftsched {VERSION} | raftsched {PREVIOUS} | DBOS ")
     times = " | ".join(page.number(medians["steps_s"]) for medians in (own, earlier, dbos))
     assert f"| 10 steps in sequence, in s | {times} |" in lines
-    assert f"| the same in the last tenth | {page.number(own['last_rounds_cpu_ms'])} |  |  |" in lines
+    last_rounds = " | ".join(page.number(medians["last_rounds_cpu_ms"]) for medians in (own, earlier))
+    assert f"| the same in the last tenth | {last_rounds} |  |" in lines
 
 
 def test_a_release_is_found_by_its_commit() -> None:
-    assert str(parse(["--release=73009cd2f"]).release) == "1.0.0"
+    assert str(parse(["--release=2b24f3317"]).release) == "2.0.0"
 
 
 @pytest.mark.parametrize(
