@@ -39,9 +39,10 @@ def test_a_stored_signal_and_a_stored_cancel_reach_their_jobs(tmp_path: Path) ->
         return [order, current_context().wait(signal="paid")["cents"]]
 
     output_of(sys.executable, "-c", WRITER, PREVIOUS.wheel, url)
-    with LocalCluster(app):
+    with LocalCluster(app) as cluster:
         relay = Outbox(sql.MetaData()).relay(sql.create_engine(url, poolclass=sql.NullPool), app.client)
         assert (relay.hand_over(), relay.backlog()) == (4, Backlog(0, None, 0))
+        cluster.run_until_idle()
         jobs = {job.name: job for job in app.client.list(linearizable=True)}
         assert checkout.sent(jobs["order-7"].id).result(DEADLINE_S) == [7, 999]
         assert jobs["order-8"].state == JobState.CANCELLED

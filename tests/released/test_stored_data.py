@@ -55,6 +55,10 @@ def test_a_backup_is_restored_without_loss(release: Released, cluster: MixedClus
 
 
 def require_intact(facts: dict, cluster: MixedCluster) -> None:
+    if "level 9" in facts["ids"]:
+        # As the changelog of 3.0.0 announces, an execution that was cancelled during a wait shows no end.
+        facts["found"]["executions: is cleaning up"][0]["end_time"] = None
+        facts["found"]["occurrences: is cleaning up"][0]["execution"]["end_time"] = None
     cluster.wait_level(levels.HIGHEST)
     asyncio.run(_read_and_resume(facts, list(cluster.addresses.values())))
     cluster.wait_equal_digests()

@@ -26,12 +26,12 @@ address, run_timeout, row = sys.argv[1:]
 app = Worker([address])
 
 @app.task(name="invite", run_timeout=int(run_timeout))
-def invite(addresses: set[str], extra=None) -> None: ...
+def invite(addresses: set[str], extra: dict[str, set[str]] | None = None) -> None: ...
 
 names = {f"user{number}" for number in range(20)}
 sent = [
     invite.using(request_id="one").send(names),
-    invite.using(request_id="later", delay=60).send(names, {"untyped": names}),
+    invite.using(request_id="later", delay=60).send(names, {"nested": names}),
     *app.send_many([invite.prepare({"ann"}), invite.prepare(names)], request_id="many"),
 ]
 assert create_each(app.client, [("row", bytes.fromhex(row))]) == [None]

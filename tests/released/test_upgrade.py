@@ -124,7 +124,8 @@ def test_a_pinned_level_allows_the_rollback_of_one_node_and_of_all(cluster: Mixe
 def test_a_new_cluster_with_a_pinned_level_can_be_rolled_back(cluster: MixedCluster, old: str) -> None:
     cluster.start_all(NEW, PIN_LEVEL)
     cluster.wait_level(BEFORE)
-    job = cluster.api.create(recorded_job("kept")).job
+    (job := recorded_job("kept")).run_at.CopyFrom(timestamp(now_ms() + 3_600_000))
+    job = cluster.api.create(job).job
     cluster.replace(1, old)
     assert ([one.id for one in cluster.api.list_jobs()], cluster.levels()) == ([job.id], {BEFORE})
 
