@@ -26,7 +26,8 @@ LAST_TABLE_OF_LEVEL = {
     9: "key_sets",
 }
 # Only the levels below the lowest put rows into these tables, so a cluster that begins above it never has any.
-SEALED_TABLES = {"names", "ready", "executions", "execution_columns", "results", "crew_turns", "suspects"}
+SEALED_TABLES = {"names", "ready", "executions", "execution_columns", "results", "suspects"}
+SEALED_TABLES.add("crew_turns")  # released name
 # The previous release's level shares the most code with the open level, so the short run has its logs.
 EACH_RELEASE = [pytest.param(one, marks=[pytest.mark.suite("short")] * (one == PREVIOUS)) for one in RELEASES]
 

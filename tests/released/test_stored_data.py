@@ -179,9 +179,10 @@ async def _values_of_children(client: Client, execution_id: int) -> list:
 
 async def _resume_jobs_of_level_9(client: Client, jobs: dict[str, int], facts: dict) -> None:
     """Checks an inherited limit, a request id, the dead letter of a replaced job, and a schedule's standing."""
+    (tenant,) = [limit.name async for limit in client.limits() if limit.weight == 2]
     await client.put_limit(LimitScope.TENANT, "*", rate_per_s=0.001, burst=1)
-    await client.wait_result(await client.create("ok", tenant="heir"))
-    throttled = await client.create("ok", tenant="heir")
+    await client.wait_result(await client.create("ok", tenant=tenant))
+    throttled = await client.create("ok", tenant=tenant)
 
     async def has_inherited_the_rate() -> bool:
         return "is limited to a rate of 0.001" in (await client.explain(throttled.id)).summary

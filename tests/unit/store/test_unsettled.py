@@ -20,10 +20,11 @@ from raftsched.store.formats import format_of_level
 from raftsched.store.image import backup_of, open_image, write_copy
 from raftsched.store.meta.meta_keys import META_FORMAT
 from raftsched.store.settled import unsettled_parts
-from tests.released.releases import RELEASES, Released
+from tests.released.releases import RELEASES, SEALED_RELEASES, Released
 from tests.unit.store.support import sealed_writer
 
 each_release = pytest.mark.parametrize("release", RELEASES, ids=str)
+each_sealed_release = pytest.mark.parametrize("release", SEALED_RELEASES, ids=str)
 
 
 @pytest.fixture
@@ -79,12 +80,12 @@ def test_a_state_below_the_lowest_level_is_refused_and_its_file_unchanged(releas
     assert (state / "data.mdb").read_bytes() == before
 
 
-@each_release
+@each_sealed_release
 def test_every_copy_of_a_data_directory_has_its_rows(state: Path, tmp_path: Path) -> None:
     check_every_copy(state, tmp_path)
 
 
-@each_release
+@each_sealed_release
 def test_a_backup_is_verified_against_its_header(release: Released, tmp_path: Path) -> None:
     (tmp_path / "backup").write_bytes(release.unpacked("cluster.backup"))
     with (tmp_path / "data.mdb").open("wb") as file:
