@@ -29,7 +29,8 @@ def test_other_fleets_survive_an_overload(tmp_path: Path, nodes: int, bare_fract
 
 def test_the_fleet_collapses_if_each_worker_is_served_alone(tmp_path: Path) -> None:
     with round_mutants.serves_each_worker_alone(), pytest.raises(Violation, match="the fleet collapses"):
-        run_fleet(1, tmp_path)
+        # With about half of all seeds, the backlog only starves, and no lease is lost.
+        run_fleet(4, tmp_path)
 
 
 @pytest.mark.soak
