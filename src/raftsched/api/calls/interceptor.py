@@ -170,6 +170,7 @@ class CallInterceptor(Interceptor):
                     await self._access.preview(SEND_JOBS, context)
                 await self.send_streams.serve(behaviour, context)
 
+        assert handler.request_deserializer is not None
         deserializer = partial(self._large_requests.parse, handler.request_deserializer)
         return _parts(handler)[0](wrapped, _returning_errors(deserializer, MAX_JOB_REQUEST_BYTES), serialize_outcomes)
 
