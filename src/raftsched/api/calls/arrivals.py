@@ -6,7 +6,8 @@ gRPC's own threads buffer the message, however busy the event loop is. Python ca
 only way to stop a message is to end its call. Two rules bound the memory:
 
 * A call needs one of a few *turns* to read its first message. A small message has arrived by then, and frees the turn
-  at once. While other calls wait, those that keep their turns for too long are refused.
+  at once. A call on a slow link keeps its turn, so the node adds one. Only in a *flood*, when the calls at hand would
+  exceed ALLOWANCE_BYTES, or when it can add no more, does it refuse those that keep others waiting.
 * A stream that waits for a further message may be idle, and cannot have a turn. So the node watches its heap. Whenever
   that has grown by ALLOWANCE_BYTES, the node *sheds*: it ends those streams, and refuses the calls with turns. Growth
   for another reason causes a needless shed, which callers survive by retrying.
@@ -22,6 +23,7 @@ from typing import Any, NamedTuple
 import grpc
 from grpc_status import rpc_status
 
+from raftsched.api.access.required_roles import UNCHECKED_PREFIX
 from raftsched.api.calls.errors import status_of
 from raftsched.api.calls.grpc_types import END_OF_STREAM, Handler, Interceptor, RpcContext
 from raftsched.api.calls.large_requests import MEDIUM_BYTES, LargeRequests, too_many
@@ -33,13 +35,15 @@ from raftsched.model.limits import PAYLOAD_MAX_BYTES
 WINDOW_BYTES = 64 << 10
 ALLOWANCE_BYTES = 48 << 20
 # A busy event loop or a slow network needs more turns for small calls. Each that has had to wait adds one.
-FEWEST_TURNS, _MOST_TURNS = 8, 128
+FEWEST_TURNS, MOST_TURNS = 8, 128
 # The oldest turns are not taken away while the node has room for their requests, so that some large ones arrive.
 SPARED_TURNS = 3
 # Each waiting call may hold a window's worth of memory. Further calls are refused.
 MAX_WAITING = 1_000
-# How long a call may keep a turn for which another waits. A *flood* lasts for _FLOOD_S after a large request has had to
-# wait. Turns then only find out which calls are small, and no call waits for longer than PATIENCE_S.
+# A call that has had its turn for this long is slow.
+SLOW_S = 0.05
+# How long a call may keep a turn for which another waits. A flood lasts for _FLOOD_S after its latest large request.
+# Turns then only find out which calls are small, and no call waits for longer than PATIENCE_S.
 PATIENCE_S, _FLOOD_PATIENCE_S, _FLOOD_S = 1.0, 0.004, 5.0
 _CHECK_EVERY_S = 0.025
 _REMEMBERED_PEERS = 10_000
@@ -149,10 +153,11 @@ class Arrivals:
             self._small_peers.add(peer)
         if size_bytes > MEDIUM_BYTES:
             self._max_turns = FEWEST_TURNS
-            if has_waited or any(self._waiting):
+            at_hand = len(self._turns) + sum(map(len, self._waiting))
+            if at_hand * size_bytes >= ALLOWANCE_BYTES or (has_waited and self._is_flooded):
                 self._flood_until_s, self._flood_bytes = monotonic() + _FLOOD_S, size_bytes
         elif has_waited and not self._is_flooded:
-            self._max_turns = min(self._max_turns + 1, _MOST_TURNS)
+            self._max_turns = min(self._max_turns + 1, MOST_TURNS)
 
     @property
     def _is_flooded(self) -> bool:
@@ -194,6 +199,11 @@ class Arrivals:
         system.trim_heap()
 
     async def _relieve_waiting(self) -> None:
+        if not self._is_flooded and self._max_turns < MOST_TURNS:
+            slow = sum(monotonic() - began_s >= SLOW_S for began_s in self._turns.values())
+            self._max_turns = min(max(self._max_turns, slow + FEWEST_TURNS), MOST_TURNS)
+            self._pass_turns()
+            return
         queue, before_s = self._waiting[1], monotonic() - PATIENCE_S
         while self._is_flooded and queue and queue[0].began_s < before_s:
             if not (waiter := queue.popleft()).has_turn.cancelled():
@@ -204,7 +214,6 @@ class Arrivals:
             overdue.remove(stream)
             del self._turns[stream]
             self._streams.add(stream)
-            self._max_turns = min(self._max_turns + 1, _MOST_TURNS)
         self._pass_turns()
         await self._refuse(overdue[::-1][: sum(map(len, self._waiting))], _REFUSED)
 
@@ -253,7 +262,8 @@ class ArrivalInterceptor(Interceptor):
         handler_call_details: grpc.HandlerCallDetails,
     ) -> Handler:
         handler = await self._inner.intercept_service(continuation, handler_call_details)
-        if handler is None or handler.request_streaming:
+        # A health check must not wait behind uploads.
+        if handler is None or handler.request_streaming or handler_call_details.method.startswith(UNCHECKED_PREFIX):
             return handler
         cached = self._replaced.get(handler_call_details.method)
         if cached is None or cached[0] is not handler:

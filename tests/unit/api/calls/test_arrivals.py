@@ -5,6 +5,8 @@ import itertools
 
 import grpc
 import pytest
+from grpc_health.v1.health_pb2 import HealthCheckRequest
+from grpc_health.v1.health_pb2_grpc import HealthStub
 
 from raftsched.api.calls import arrivals
 from raftsched.api.calls.arrivals import ALLOWANCE_BYTES, FEWEST_TURNS, SPARED_TURNS
@@ -52,6 +54,29 @@ async def finish(call: grpc.aio.StreamStreamCall) -> bool:
     return False
 
 
+@pytest.fixture
+def no_further_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(arrivals, "MOST_TURNS", FEWEST_TURNS)
+
+
+async def test_slow_calls_neither_hold_up_others_nor_are_refused(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(arrivals, "PATIENCE_S", 0)
+    slow = await slow_creates(api, 3 * FEWEST_TURNS)
+    large = job_pb2.CreateJobRequest(job=job_pb2.Job(handler="h", delay={}, payload=bytes(1 << 20)))
+    for request in (large, CREATE):
+        assert (await api.jobs.CreateJob(request, timeout=DEADLINE_S)).job.id
+    assert [await finish(call) for call in slow] == [True] * len(slow)
+
+
+@pytest.mark.usefixtures("no_further_turns")
+async def test_a_health_check_needs_no_turn(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(arrivals, "MAX_WAITING", 0)
+    slow = await slow_creates(api, FEWEST_TURNS)
+    assert (await HealthStub(api.channel).Check(HealthCheckRequest(), timeout=DEADLINE_S)).status
+    assert all([await finish(call) for call in slow])
+
+
+@pytest.mark.usefixtures("no_further_turns")
 async def test_a_waiting_call_takes_the_turn_of_the_newest_slow_one(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(arrivals, "PATIENCE_S", 0)
     *older, newest = await slow_creates(api, FEWEST_TURNS)
@@ -61,6 +86,7 @@ async def test_a_waiting_call_takes_the_turn_of_the_newest_slow_one(api: Api, mo
     assert [await finish(call) for call in older] == [True] * len(older)
 
 
+@pytest.mark.usefixtures("no_further_turns")
 async def test_calls_wait_for_their_turns_up_to_a_limit(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(arrivals, "PATIENCE_S", DEADLINE_S)
     monkeypatch.setattr(arrivals, "MAX_WAITING", 2)
@@ -73,6 +99,7 @@ async def test_calls_wait_for_their_turns_up_to_a_limit(api: Api, monkeypatch: p
     assert [await finish(call) for call in reversed(slow)] == [True] * FEWEST_TURNS
 
 
+@pytest.mark.usefixtures("no_further_turns")
 async def test_streams_that_are_opened_ahead_give_up_their_turns(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(arrivals, "PATIENCE_S", 0)
     streams = [api.jobs.SendJobs(timeout=DEADLINE_S) for _ in range(3 * FEWEST_TURNS)]
