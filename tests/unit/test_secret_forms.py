@@ -3,6 +3,7 @@
 import base64
 import json
 from dataclasses import dataclass
+from subprocess import CalledProcessError
 from typing import Annotated, Any
 from uuid import UUID
 
@@ -117,6 +118,22 @@ def test_a_commands_output_loses_the_secrets_of_its_payload() -> None:
     assert masking.StreamMask(secrets).feed(output, is_last=True) == b"+ login *** *** *** *** *** name reports/a.csv"
 
 
+def test_a_commands_output_keeps_the_values_of_doubtful_names() -> None:
+    env = {"TOKEN_LIMIT": "2048", "SECRET_NAME": "billing1", "TOKEN_URL": "https://id.example", "AUTH": "kerberos"}
+    command = "PASSWORD_MIN_DAYS=1000 export --partition-key acme2027 --sort-key created_at1 --page-token Cg8x9abc"
+    assert secrets_of(command, env, "") == ()
+
+
+@pytest.mark.parametrize(
+    "words", ["mysql -uroot -p{} shop", "pg --password {}", "sshpass -p {} ssh db", "curl -u ann:{} example.org"]
+)
+def test_the_error_of_a_subprocess_loses_its_password(words: str) -> None:
+    def error(password: str) -> str:
+        return str(CalledProcessError(1, words.format(password).split()))
+
+    assert masking.mask(error("Hunter2pw")) == error("***")
+
+
 @pytest.mark.parametrize("token", ["ghp_" + KEY, "AKIA" + KEY.upper(), f"eyJ{KEY}.{KEY}.{KEY}"])
 def test_a_well_known_token_needs_no_label(token: str) -> None:
     assert masking.mask(f"bad ({token})") == "bad (***)"
@@ -191,7 +208,9 @@ def test_a_steps_error_keeps_the_data_that_a_flow_reads_back() -> None:
     assert remembered(**data, login=Login(UUID(int=1 << 127), url)) == {**data, "login": Login(UUID(int=1 << 127), url)}
     rebuilt = rebuilt_error(stored := stored_error(ValueError("moved", {"url": url})))
     assert (type(rebuilt), rebuilt.args, KEY in stored.message) == (ValueError, ("moved", {"url": url}), False)
-    assert KEY.encode() not in stored_error(ValueError(f"503 for {url}")).SerializeToString()
+    assert str(rebuilt_error(stored := stored_error(ValueError(f"confirm at {url}")))) == f"confirm at {url}"
+    shown_errors.mask_errors([entry := child_pb2.JournalEntry(error=stored)])
+    assert KEY.encode() not in entry.SerializeToString()
 
 
 @pytest.mark.parametrize("kind", [Login, LoginModel])

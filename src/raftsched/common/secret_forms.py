@@ -8,8 +8,10 @@ further forms too. An alert, which is only a copy and leaves the cluster, also l
 """
 
 import re
+from bisect import bisect_right
 from collections.abc import Iterator
 from functools import cache
+from itertools import accumulate
 
 from raftsched.common.access_tokens import TOKEN_PREFIX
 
@@ -197,6 +199,7 @@ _HINTING_NAME = (
     r"(?i)passw(?:or)?d|passphrase|(?<!by)(?<!com)pass(?![a-z])|pwd?$|(?<![a-z])(?:pwd?|auth)(?![a-z])|auth$"
     r"|secret|token(?!i[sz])|credential|webhook|(?:api|access|private)key|[_.-]keys?(?![a-z])|(?-i:^KEY(?![A-Z]))"
 )
+_TELLING_END = rf"(?:{_PASSWORD}|{_KEY}|(?i:pass|pwd|secret|(?<!page)(?<!page[_-])(?<!next[_-])token))\Z"
 _HARMLESS_NAME = rf"(?i:{_ABOUT})\Z|\A(?:(?:OLD)?PWD\Z|--no-|--ask-)"
 # A path, a switch, or a value that is masked already.
 _HARMLESS_VALUE = r"~?(?:/[a-z0-9_.-]++){2,}|(?i:true|false|yes|no|none|on|off)|[0-9]?|\*++"
@@ -223,6 +226,8 @@ _HINTING_PLACES = (
     rf"""curl{_ANY_ARGUMENTS}\s(?:-[A-Za-z]{{0,9}}u|--user)[ =]*+[^\s:]{{1,200}}+:([^\s"';|]++|{_SHELL_WORD})""",
     r"\b(A[KS]IA[A-Z0-9]{16}|xox[a-z]-[\w-]{10,}+)",
 )
+# Python's errors show a command as a list, such as ['mysql', '-psecret'].
+_BETWEEN_WORDS = "', '"
 # The end of a line is searched this far for an opening.
 _LONGEST_LINE = 4_096
 # Compiling all forms would slow every program's start, and most texts need few of them.
@@ -231,6 +236,15 @@ _compiled = cache(re.compile)
 
 def spans_in(text: str, *, only_exact: bool = False) -> Iterator[tuple[int, int]]:
     """Yields the start and the end of each secret. They may overlap, and have no order."""
+    yield from _matches_in(text, only_exact)
+    if not only_exact and "['" in text and len(words := text.split(_BETWEEN_WORDS)) > 1:
+        ends, shift = [*accumulate(len(word) + 1 for word in words)], len(_BETWEEN_WORDS) - 1
+        for start, end in _matches_in(" ".join(words), only_exact):
+            if (word := bisect_right(ends, start)) == bisect_right(ends, end):
+                yield start + word * shift, end + word * shift
+
+
+def _matches_in(text: str, only_exact: bool) -> Iterator[tuple[int, int]]:
     lowered = "" if only_exact else text.lower()
     forms = {form for part, forms in _FORMS_BY_PART.items() if part in lowered for form in forms}
     for pattern in (*[form for part, form in _EXACT_FORMS if part in text], *map(_compiled, forms)):
@@ -255,6 +269,11 @@ def has_hint(name: str, value: str) -> bool:
     if not _compiled(_HINTING_NAME).search(name) or _compiled(_HARMLESS_NAME).search(name):
         return False
     return not _compiled(_HARMLESS_VALUE).fullmatch(value.strip("\"'"))
+
+
+def is_named_as_secret(name: str, value: str) -> bool:
+    """Like `has_hint`, if the name also ends in what the value is: DB_PASSWORD, but not PASSWORD_DAYS or --sort-key."""
+    return has_hint(name, value) and bool(_compiled(_TELLING_END).search(name))
 
 
 def hinted_secrets_in(text: str) -> Iterator[str]:

@@ -1,4 +1,7 @@
-"""Finds the secrets in a shell job's payload, which its output may repeat without their names, as `set -x` does."""
+"""Finds the secrets in a shell job's payload, which its output may repeat without their names, as `set -x` does.
+
+They are masked in the result too, which programs read. So a value counts only if its name leaves no doubt.
+"""
 
 from collections.abc import Iterator, Mapping
 from itertools import islice
@@ -14,10 +17,11 @@ def secrets_of(command: str, env: Mapping[str, str], stdin: str) -> tuple[bytes,
 
 
 def _found_in(command: str, env: Mapping[str, str], stdin: str) -> Iterator[str]:
-    # These names are not prose, so they count like those of variables: --api-key as _API_KEY.
-    for name, value in (*env.items(), *secret_forms.named_values(command)):
-        variable = name.upper().replace("-", "_")
-        if secret_forms.has_hint(name, value) and masking.mask_value(variable, value) == masking.MASK:
+    doubtful = set()
+    for name, value in (*env.items(), *secret_forms.named_values(command), *secret_forms.named_values(stdin)):
+        if secret_forms.is_named_as_secret(name, value):
             yield value
+        else:
+            doubtful.add(value)
     for text in (command, *env.values(), stdin):
-        yield from secret_forms.secrets_in(text)
+        yield from (one for one in secret_forms.secrets_in(text) if one not in doubtful)

@@ -5,7 +5,7 @@ in attributes. No constructor of the application runs, because its parameters ne
 
 What could not be stored raises when it is read, so that no later run continues with a default in its place.
 
-A program may read attributes and arguments back, so they lose only unmistakable secrets. The message loses all forms.
+A program may read all of it back, so it loses only unmistakable secrets. The node masks the rest for other readers.
 """
 
 import asyncio
@@ -153,11 +153,12 @@ class _Writer(Shapes):
             if not any(one is known for known in self._errors):
                 self._errors.append(one)
 
+    def _cut_text(self, value: object) -> str:
+        return masking.mask_data(_text(value)).encode(errors="replace")[: self._limit_bytes].decode(errors="ignore")
+
     def _record(self, error: BaseException) -> dict[str, Any]:
         members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
         args, given = error.args, dict(_attributes(error))
-        if len(args) == 1 and type(args[0]) is str and args[0] == _text(error):
-            args = (masking.mask(args[0], everywhere=True),)
         if self._max_errors == 1:
             self.is_partial = True
             args, given = args[:_FEW_PARTS], dict(islice(given.items(), _FEW_PARTS))
@@ -167,9 +168,9 @@ class _Writer(Shapes):
                 attributes["response"] = self._response(vars(error)["response"])
         record = {
             **self._error_classes.described(type(error)),
-            "text": truncate(_text(error), self._limit_bytes),
+            "text": self._cut_text(error),
             "members": list(filter(None, map(self._part, members))),
-            "args": [self._part(one) or (truncate(_text(one), self._limit_bytes), None) for one in args],
+            "args": [self._part(one) or (self._cut_text(one), None) for one in args],
             "attributes": attributes,
         }
         if lost := [name for name in given if name not in attributes and not _is_built_in(error, name)]:
@@ -283,7 +284,7 @@ def _is_faithful(error: BaseException, record: dict[str, Any]) -> bool:
     """Whether the rebuilt error has the original's text, and no default that stands for a lost attribute."""
     if pydantic_errors.is_its_class(type(error)):
         return "pydantic" in record
-    has_text = any(text.startswith(record["text"]) for text in (str(error), masking.mask(str(error), everywhere=True)))
+    has_text = str(error).startswith(record["text"])
     return has_text and not any(hasattr(error, name) for name in record.get("lost", ()))
 
 
