@@ -9,8 +9,8 @@ only way to stop a message is to end its call. Two rules bound the memory:
   at once. A call on a slow link keeps its turn, so the node adds one. Only in a *flood*, when the calls at hand would
   exceed ALLOWANCE_BYTES, or when it can add no more, does it refuse those that keep others waiting.
 * A stream that waits for a further message may be idle, and cannot have a turn. So the node watches its heap. Whenever
-  that has grown by ALLOWANCE_BYTES, the node *sheds*: it ends those streams, and refuses the calls with turns. Growth
-  for another reason causes a needless shed, which callers survive by retrying.
+  that has grown by ALLOWANCE_BYTES, the node *sheds*: it ends those streams. In a flood, or at the second shed, it also
+  refuses the calls with turns. Growth for another reason causes a needless shed, which callers survive by retrying.
 """
 
 import asyncio
@@ -78,6 +78,8 @@ class Arrivals:
         # The calls with a turn, oldest first, and the monotonic time at which each got it.
         self._turns: dict[RpcContext, float] = {}
         self._max_turns = FEWEST_TURNS
+        # Whether a shed has left calls with turns, and some call has had a turn ever since.
+        self._has_spared_turns = False
         # The streams that wait for their first message, and those that wait for a message without a turn.
         self._new_streams: set[RpcContext] = set()
         self._streams: set[RpcContext] = set()
@@ -184,6 +186,7 @@ class Arrivals:
                     lowest_bytes = system.heap_bytes()
                 else:
                     lowest_bytes = min(lowest_bytes, heap_bytes)
+                self._has_spared_turns &= bool(self._turns)
                 if any(self._waiting):
                     await self._relieve_waiting()
                 elif len(self._turns) < self._max_turns // 2:
@@ -194,7 +197,9 @@ class Arrivals:
     async def _shed(self) -> None:
         self._max_turns = FEWEST_TURNS
         await self._refuse([*self._streams], _STREAM_REFUSED)
-        await self._refuse(self._overdue(_CHECK_EVERY_S), _REFUSED)
+        if self._is_flooded or self._has_spared_turns:
+            await self._refuse(self._overdue(_CHECK_EVERY_S), _REFUSED)
+        self._has_spared_turns = bool(self._turns)
         # Otherwise new messages would fill the freed memory unnoticed, and each shed would allow more.
         system.trim_heap()
 

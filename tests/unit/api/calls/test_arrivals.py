@@ -123,6 +123,13 @@ async def test_a_growing_heap_ends_all_but_the_oldest_slow_calls(api: Api, monke
     assert [await finish(call) for call in slow] == [True] * SPARED_TURNS + [False] * 2
 
 
+async def test_a_heap_that_grows_once_ends_no_slow_call(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    slow = await slow_creates(api, SPARED_TURNS + 2)
+    monkeypatch.setattr(system, "heap_bytes", lambda: ALLOWANCE_BYTES + 1)
+    await eventually(lambda: api.server.interceptor.arrivals._has_spared_turns, "the node sheds")
+    assert all([await finish(call) for call in slow])
+
+
 async def test_a_growing_heap_ends_a_stream_that_waits_for_a_send(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     stream = api.jobs.SendJobs(timeout=DEADLINE_S)
     await stream.write(SEND)
