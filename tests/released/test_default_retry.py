@@ -10,9 +10,7 @@ from tests.released.releases import EIGHTH, PREVIOUS, Released, output_of
 
 pytestmark = pytest.mark.cluster
 
-TASKS = ("mail", "fax", "picky")
-# Declares and sends the same at each start, and saves a schedule of each given task. Prints the attempts and the etag
-# of each job.
+# Declares and sends the same at each start. Prints the attempts and the etag of each job.
 PROGRAM = """
 import json, sys
 from raftsched.client import App, RetryPolicy
@@ -32,8 +30,7 @@ tasks = [
 app.client.apply([task.schedule for task in tasks[:2]])
 for task in tasks[2:]:
     task.using(request_id=f"send {task.name}", key="key").send()
-    if task.name in sys.argv[3:]:
-        task.using(request_id=f"save {task.name}").recurring("once", cron="0 3 * * *").schedule()
+    task.using(request_id=f"save {task.name}").recurring("once", cron="0 3 * * *").schedule()
 tasks[2].recurring("always", cron="0 3 * * *").schedule()
 app.client.create("plain", key="key", request_id="plain")
 app.client.create("fresh", name=sys.argv[2])
@@ -45,9 +42,9 @@ print(json.dumps({job.name or job.handler: [job.retry.max_attempts, job.etag] fo
 @pytest.mark.parametrize("release", [EIGHTH, PREVIOUS], ids=str)
 @pytest.mark.parametrize("cluster", [{"nodes": 1}], indirect=True)
 def test_releases_take_turns_without_conflicts_or_changes(cluster: MixedCluster, release: Released, old: str) -> None:
-    def take_turns(stage: str, first: str, second: str, saved: tuple[str, ...] = TASKS) -> dict[str, int]:
+    def take_turns(stage: str, first: str, second: str) -> dict[str, int]:
         before, after = (
-            json.loads(output_of(python, "-c", PROGRAM, cluster.addresses[1], f"{stage} {turn}", *saved))
+            json.loads(output_of(python, "-c", PROGRAM, cluster.addresses[1], f"{stage} {turn}"))
             for turn, python in enumerate((first, second))
         )
         assert after.pop(f"{stage} 1")[0] == before[f"{stage} 0"][0]
@@ -62,6 +59,4 @@ def test_releases_take_turns_without_conflicts_or_changes(cluster: MixedCluster,
     assert {stored[name] for name in ("nightly", "mail", "mail@once", "mail@always")} == {10}
     cluster.replace(1, NEW)
     cluster.wait_level(HIGHEST)
-    # The SDK of 1.0.0 has spelled out the other two policies, and today's SDK does not repeat a save in that form.
-    saved = TASKS if release == PREVIOUS else ("mail",)
-    assert take_turns("new", NEW, PREVIOUS.python, saved) == stored | {"old 1": default, "new 0": 10}
+    assert take_turns("new", NEW, PREVIOUS.python) == stored | {"old 1": default, "new 0": 10}

@@ -23,6 +23,8 @@ from raftsched.v1 import job_pb2
 Request = TypeVar("Request")
 Response = TypeVar("Response")
 
+_PLAIN_ATTEMPTS = 3
+
 
 async def repeat_with_other_defaults(
     conflict: IdempotencyConflict,
@@ -47,25 +49,46 @@ async def repeat_with_other_defaults(
             return await send(bare)
         with suppress(IdempotencyConflict):
             return await repeat_with_other_defaults(conflict, send, bare, jobs_of=jobs_of, sources=sources, read=read)
+    spelled_out = copy.deepcopy(request)
+    for job in jobs_of(spelled_out):
+        _spell_out(job)
+    if spelled_out != request:
+        with suppress(IdempotencyConflict):
+            return await send(spelled_out)
     positions = [at for at, source in enumerate(sources) if source != "own"]
     if not positions:
         raise conflict
     # The quick policy follows from the usual one, but not the other way round.
     telling = min(positions, key=lambda at: sources[at] == "quick")
-    tried = [request]
+    tried = [request, spelled_out]
     async with aclosing(_candidates(lambda: read(telling))) as candidates:
         async for default in candidates:
-            again = copy.deepcopy(request)
-            jobs = jobs_of(again)
-            for at in positions:
-                jobs[at].ClearField("retry")
-                if retry := default.policy(sources[at], at_most_once=jobs[at].at_most_once):
-                    convert.set_retry(jobs[at].retry, retry)
-            if again not in tried:
-                tried.append(again)
-                with suppress(IdempotencyConflict):
-                    return await send(again)
+            for is_spelled_out in (False, True):
+                again = copy.deepcopy(request)
+                jobs = jobs_of(again)
+                for at in positions:
+                    jobs[at].ClearField("retry")
+                    # Such a policy has no single attempt for a job that starts at most once.
+                    at_most_once = jobs[at].at_most_once and not is_spelled_out
+                    if retry := default.policy(sources[at], at_most_once=at_most_once):
+                        convert.set_retry(jobs[at].retry, retry)
+                if is_spelled_out:
+                    for job in jobs:
+                        _spell_out(job)
+                if again not in tried:
+                    tried.append(again)
+                    with suppress(IdempotencyConflict):
+                        return await send(again)
     raise conflict
+
+
+def _spell_out(job: job_pb2.Job) -> None:
+    """Completes a policy that leaves its attempts open, as in the request ids that 1.0.0 has stored."""
+    if job.HasField("retry") and not job.retry.max_attempts:
+        if job.retry.HasField("initial_backoff"):
+            job.retry.max_attempts = _PLAIN_ATTEMPTS
+        else:
+            convert.set_retry(job.retry, RetryPolicy(_PLAIN_ATTEMPTS))
 
 
 async def _candidates(read: Callable[[], Awaitable[job_pb2.Job]]) -> AsyncGenerator[DefaultRetry, None]:
