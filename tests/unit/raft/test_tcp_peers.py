@@ -197,8 +197,6 @@ async def test_a_peer_that_does_not_keep_up_is_reconnected_and_raft_is_notified(
     addresses = free_addresses(2)
     node = LiveNode(1, tmp_path, addresses)
     events: list[str] = []
-    node.peers.setOnNodeConnectedCallback(lambda peer: events.append(f"up {peer}"))
-    node.peers.setOnNodeDisconnectedCallback(lambda peer: events.append(f"down {peer}"))
     welcomed = []
     with socket.create_server(peer_address(addresses[2])) as server:
 
@@ -209,10 +207,11 @@ async def test_a_peer_that_does_not_keep_up_is_reconnected_and_raft_is_notified(
                 welcomed.append((connection, connection.receive_blocking()))
                 connection.send_blocking(peer_pb2.PeerMessage(welcome=peer_pb2.Welcome(node=2)))
 
-        listening = asyncio.create_task(asyncio.to_thread(welcome))
         await node.start()
+        # The start sets Raft's own callbacks, so the connection must not come up before these replace them.
         node.peers.setOnNodeConnectedCallback(lambda peer: events.append(f"up {peer}"))
         node.peers.setOnNodeDisconnectedCallback(lambda peer: events.append(f"down {peer}"))
+        listening = asyncio.create_task(asyncio.to_thread(welcome))
         try:
             await eventually(lambda: events == ["up 2"])
             node.peers.report_for = lambda _peer: b"x" * 500_000
