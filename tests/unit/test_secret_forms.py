@@ -208,7 +208,8 @@ def test_a_steps_error_keeps_the_data_that_a_flow_reads_back() -> None:
     assert remembered(**data, login=Login(UUID(int=1 << 127), url)) == {**data, "login": Login(UUID(int=1 << 127), url)}
     rebuilt = rebuilt_error(stored := stored_error(ValueError("moved", {"url": url})))
     assert (type(rebuilt), rebuilt.args, KEY in stored.message) == (ValueError, ("moved", {"url": url}), False)
-    assert str(rebuilt_error(stored := stored_error(ValueError(f"confirm at {url}")))) == f"confirm at {url}"
+    stored = stored_error(ValueError(f"confirm at {url}"))
+    assert str(rebuilt_error(stored)) == f"confirm at {url}"
     shown_errors.mask_errors([entry := child_pb2.JournalEntry(error=stored)])
     assert KEY.encode() not in entry.SerializeToString()
 
