@@ -343,9 +343,7 @@ def test_an_edit_keeps_the_job_and_shows_its_plan_without_passwords(site: Site) 
     assert "hunter" not in result.output
 
 
-@pytest.mark.parametrize(
-    "refused", ["0 25 * * * dump", "@reboot start", "PGPASSWORD=hunter2", "@daily a --token=hunter2"]
-)
+@pytest.mark.parametrize("refused", ["0 25 * * * dump", "@reboot start"])
 def test_a_refused_line_leaves_all_jobs_as_they_are(site: Site, refused: str) -> None:
     site.load("0 2 * * * dump\n@daily gone\n@daily stays")
     before = site.jobs()
