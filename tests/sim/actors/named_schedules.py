@@ -88,7 +88,7 @@ class ScheduleClient(SimClient):
 
     async def _save_as_removed_run(self) -> None:
         """Lets the last run of a removed schedule save it again. That works only once retention has removed the run."""
-        if not (self._removed and self._watch.has_newest_rules):
+        if not (self._removed and self._watch.began_at_level_9):
             return
         (handler, name), life = self._removed.popitem()
         if not life.last_run or (handler, name) in self._rows:

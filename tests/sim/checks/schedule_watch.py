@@ -82,8 +82,8 @@ class ScheduleWatch:
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
         self.lives: dict[str, Life] = {}
-        # Whether every lease so far was made at a level at which missed ticks wait their turn.
-        self.has_turns = True
+        # Whether every lease so far is from level 9 on, where missed ticks wait their turn and removals are final.
+        self.began_at_level_9 = True
         # The token of each execution's latest lease.
         self._tokens: dict[int, int] = {}
 
@@ -91,7 +91,7 @@ class ScheduleWatch:
         row = rows.ExecutionRow.unpack(execution_row)
         if row.status == ExecutionState.LEASED and self._tokens.get(execution) != row.token:
             self._tokens[execution] = row.token
-            self.has_turns &= context.level >= levels.MISSED_TICKS_IN_TURN
+            self.began_at_level_9 &= context.level >= levels.LEVEL_9
             if (life := self._life_of(self._ledger.history.payloads[execution])).stops_retries:
                 raise Violation(f"execution {execution} is leased after the removal of {life.name} was confirmed")
             life.last_run = execution
@@ -130,7 +130,7 @@ class ScheduleWatch:
             if (life := self._life_of(of_jobs[job])).recurs:
                 _check_skip(life, skip)
                 ticks[life.key] += (skipped_ms := range(first_ms, skip.last_scheduled_for_ms + 1, EVERY_MS))
-                must_wait = life.runs_in_turn and self.has_turns and any(map(life.has_surely_missed, skipped_ms))
+                must_wait = life.runs_in_turn and self.began_at_level_9 and any(map(life.has_surely_missed, skipped_ms))
                 if must_wait and skip.reason == execution_pb2.SKIP_REASON_OVERLAP:
                     raise Violation(f"{life.name} has skipped a missed tick that had to wait its turn: {skip}")
         for life in self.lives.values():
