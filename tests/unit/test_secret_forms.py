@@ -113,15 +113,28 @@ def test_an_error_loses_a_named_value_where_it_recurs() -> None:
 
 def test_a_commands_output_loses_the_secrets_of_its_payload() -> None:
     env = {"DBPASS": "swordfish", "S3_KEY": "reports/a.csv", "URL": "postgres://a:marlin@db", "PASS": "a"}
-    secrets = secrets_of("tool --api-key haddock --pass 'red herring' --key name", env, "password: flounder\n")
+    secrets = secrets_of("tool --api-key haddock --pass 'red herring' --key name", env, "password: flounder\n").likely
     output = b"+ login swordfish marlin haddock red herring flounder name reports/a.csv"
     assert masking.StreamMask(secrets).feed(output, is_last=True) == b"+ login *** *** *** *** *** name reports/a.csv"
 
 
-def test_a_commands_output_keeps_the_values_of_doubtful_names() -> None:
+def test_a_commands_result_keeps_ordinary_values() -> None:
     env = {"TOKEN_LIMIT": "2048", "SECRET_NAME": "billing1", "TOKEN_URL": "https://id.example", "AUTH": "kerberos"}
     command = "PASSWORD_MIN_DAYS=1000 export --partition-key acme2027 --sort-key created_at1 --page-token Cg8x9abc"
-    assert secrets_of(command, env, "") == ()
+    ordinary = {"PGPASSWORD": "postgres", "SYNC_TOKEN": "20270101", "IDEMPOTENCY_KEY": str(UUID(int=11 << 120))}
+    assert secrets_of(f"{command} --pass full --token USDC", env | ordinary, "password = 'changeme'").certain == ()
+
+
+@pytest.mark.parametrize("name", ["PGPASSWORD", "DB_PASSWORD_PROD", "SECRET_KEY_BASE", "STRIPE_KEY", "DB_PW", "TOKEN2"])
+def test_a_commands_result_loses_a_generated_secret(name: str) -> None:
+    assert KEY.encode() in secrets_of("true", {name: KEY}, "").certain
+
+
+def test_a_reader_of_the_journal_gets_no_password_in_a_list_of_arguments() -> None:
+    error = stored_error(CalledProcessError(1, ["pg", "--password", KEY, "shop"]))
+    shown_errors.mask_errors([entry := child_pb2.JournalEntry(error=error)])
+    assert KEY.encode() not in entry.SerializeToString()
+    assert vars(rebuilt_error(entry.error))["cmd"] == ["pg", "--password", "***", "shop"]
 
 
 @pytest.mark.parametrize(

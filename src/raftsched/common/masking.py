@@ -20,7 +20,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache
 from itertools import accumulate
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from urllib.parse import quote, quote_plus, unquote, unquote_plus, urlsplit
 
 from raftsched.common import secret_forms
@@ -169,7 +169,7 @@ def mask_document(plain: object, hide: Callable[[str, str], str], name: str = ""
     if isinstance(plain, dict):
         return {hide("", key): mask_document(value, hide, key) for key, value in plain.items()}
     if isinstance(plain, list):
-        return [mask_document(item, hide, name) for item in plain]
+        return [mask_document(item, hide, name) for item in _as_command(plain, hide)]
     if not isinstance(plain, str):
         return plain
     if (masked := hide(name, plain)) == plain and len(plain) % 4 == 0 and _ANY_BASE64.fullmatch(plain):
@@ -178,6 +178,15 @@ def mask_document(plain: object, hide: Callable[[str, str], str], name: str = ""
             encode = base64.b64encode if "+" in plain or "/" in plain else base64.urlsafe_b64encode
             return encode(masked_text.encode(errors="surrogateescape")).decode()
     return masked
+
+
+def _as_command(items: list[Any], hide: Callable[[str, str], str]) -> list[Any]:
+    """Masks a list of words together, since one may name the next, as in ["--password", "hunter2"]."""
+    if len(items) < 2 or not all(isinstance(item, str) for item in items):
+        return items
+    masked = hide("", f"['{secret_forms.BETWEEN_WORDS.join(items)}']")
+    words = masked[2:-2].split(secret_forms.BETWEEN_WORDS)
+    return words if len(words) == len(items) and masked.endswith("']") else items
 
 
 def written_forms(secret: str) -> set[bytes]:

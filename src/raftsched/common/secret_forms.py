@@ -194,13 +194,13 @@ _OPENING = (
     rf"|(?i:authorization){_COLON}(?=\S*+ ?\S*+\Z)|(?:{'|'.join(_PROGRAMS)})[\w.-]{{0,20}}+ (?=[^\n]{{0,200}}?-)"
     r"|https?://(?=[\w-]*+(?::[^\s/@]*+)?\Z)"
 )
-# A name with a hint of a secret, unless it is about one, switches a prompt on or off, or is the shell's own.
+# A name with a hint of a secret, unless it is about one, names a cursor, switches a prompt, or is the shell's own.
 _HINTING_NAME = (
     r"(?i)passw(?:or)?d|passphrase|(?<!by)(?<!com)pass(?![a-z])|pwd?$|(?<![a-z])(?:pwd?|auth)(?![a-z])|auth$"
     r"|secret|token(?!i[sz])|credential|webhook|(?:api|access|private)key|[_.-]keys?(?![a-z])|(?-i:^KEY(?![A-Z]))"
 )
-_TELLING_END = rf"(?:{_PASSWORD}|{_KEY}|(?i:pass|pwd|secret|(?<!page)(?<!page[_-])(?<!next[_-])token))\Z"
-_HARMLESS_NAME = rf"(?i:{_ABOUT})\Z|\A(?:(?:OLD)?PWD\Z|--no-|--ask-)"
+_TELLING_END = rf"(?:{_PASSWORD}|{_KEY}|(?i:pass|pwd|secret|(?<!next[_-])token))\Z"
+_HARMLESS_NAME = rf"(?i:{_ABOUT}|page[_-]?token)\Z|\A(?:(?:OLD)?PWD\Z|--no-|--ask-)"
 # A path, a switch, or a value that is masked already.
 _HARMLESS_VALUE = r"~?(?:/[a-z0-9_.-]++){2,}|(?i:true|false|yes|no|none|on|off)|[0-9]?|\*++"
 _NAMED_VALUES = (
@@ -227,7 +227,7 @@ _HINTING_PLACES = (
     r"\b(A[KS]IA[A-Z0-9]{16}|xox[a-z]-[\w-]{10,}+)",
 )
 # Python's errors show a command as a list, such as ['mysql', '-psecret'].
-_BETWEEN_WORDS = "', '"
+BETWEEN_WORDS = "', '"
 # The end of a line is searched this far for an opening.
 _LONGEST_LINE = 4_096
 # Compiling all forms would slow every program's start, and most texts need few of them.
@@ -237,8 +237,8 @@ _compiled = cache(re.compile)
 def spans_in(text: str, *, only_exact: bool = False) -> Iterator[tuple[int, int]]:
     """Yields the start and the end of each secret. They may overlap, and have no order."""
     yield from _matches_in(text, only_exact)
-    if not only_exact and "['" in text and len(words := text.split(_BETWEEN_WORDS)) > 1:
-        ends, shift = [*accumulate(len(word) + 1 for word in words)], len(_BETWEEN_WORDS) - 1
+    if not only_exact and "['" in text and len(words := text.split(BETWEEN_WORDS)) > 1:
+        ends, shift = [*accumulate(len(word) + 1 for word in words)], len(BETWEEN_WORDS) - 1
         for start, end in _matches_in(" ".join(words), only_exact):
             if (word := bisect_right(ends, start)) == bisect_right(ends, end):
                 yield start + word * shift, end + word * shift

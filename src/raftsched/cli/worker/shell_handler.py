@@ -5,6 +5,7 @@ import codecs
 import logging
 import math
 import time
+from dataclasses import replace
 
 from raftsched.cli.worker.env_files import BadEnvFile, EnvFiles, Variables
 from raftsched.cli.worker.payload_secrets import secrets_of
@@ -47,7 +48,8 @@ async def run_shell(context: Context, payload: bytes, env_files: EnvFiles, recor
     except BadEnvFile as error:
         raise PlainFailure(str(error)) from error
     own_secrets = await asyncio.to_thread(secrets_of, shell.command, shell.env, shell.stdin)
-    variables = Variables(variables.values, variables.secrets + own_secrets)
+    result_secrets = variables.secrets + own_secrets.certain
+    variables = Variables(variables.values, variables.secrets + own_secrets.likely)
     about = {"execution": context.execution_id, "job": context.job_id, "attempt": context.attempt, "user": account.name}
     log.info("shell command begins", extra={**about, "command": variables.mask(shell.command)})
     given = variables.values | shell.env
@@ -66,7 +68,7 @@ async def run_shell(context: Context, payload: bytes, env_files: EnvFiles, recor
     # command gets it in SHELL_JOB_VARIABLE instead, which the SDKs read inside shell jobs.
     if access_token := given.get("RAFTSCHED_TOKEN"):
         environment[SHELL_JOB_VARIABLE] = access_token
-    recorder = _Recorder(context)
+    recorder = _Recorder(context, own_secrets.likely)
     left_s = math.inf if context.deadline is None else context.deadline.timestamp() - time.time()
     try:
         end = await run_command(
@@ -76,7 +78,7 @@ async def run_shell(context: Context, payload: bytes, env_files: EnvFiles, recor
             environment=environment,
             on_output=recorder.write,
             on_gap=recorder.skip,
-            secrets=variables.secrets,
+            secrets=result_secrets,
             separates_stderr=shell.reports_stderr,
             limits=Limits(lambda: stop_by_s(context), time.monotonic() + left_s + _WORKER_NOTICES_S, record),
         )
@@ -88,9 +90,10 @@ async def run_shell(context: Context, payload: bytes, env_files: EnvFiles, recor
     except OSError as error:
         raise PlainFailure(f"the command could not be started: {variables.mask(str(error))}") from None
     about |= {"status": end.status, "output_bytes": end.output_bytes}
-    log.info("shell command ended", extra={**about, "output": end.output_tail.decode(errors="replace")})
+    shown = replace(end, kept_output=masking.StreamMask(own_secrets.likely).feed(end.kept_output, is_last=True))
+    log.info("shell command ended", extra={**about, "output": shown.output_tail.decode(errors="replace")})
     if end.status != 0 and end.status not in shell.harmless_statuses:
-        raise PlainFailure(end.describe())
+        raise PlainFailure(shown.describe())
     if end.stderr_tail is not None:
         context.open_notes().warning = _warning(end.stderr_tail, variables)
     return end.result()
@@ -105,18 +108,19 @@ def _warning(stderr_tail: bytes, variables: Variables) -> str:
 class _Recorder:
     """Decodes a command's output, and makes it the output of its attempt. Invalid UTF-8 becomes U+FFFD."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: Context, secrets: tuple[bytes, ...]) -> None:
+        self._mask = masking.StreamMask(secrets)
         self._notes = context.open_notes()
         self._notes.keeps_output_on_success = True
         self._output = AttemptOutput(KEPT_HEAD_BYTES, KEPT_TAIL_BYTES)
         self._decoder = codecs.getincrementaldecoder("utf-8")("replace")
 
     def write(self, chunk: bytes) -> None:
-        if text := self._decoder.decode(chunk, not chunk):
+        if text := self._decoder.decode(self._mask.feed(chunk, is_last=not chunk), not chunk):
             self._notes.output = self._output
             self._output.write(text)
 
     def skip(self, size_bytes: int) -> None:
         unfinished, _ = self._decoder.getstate()
         self._decoder.reset()
-        self._output.skip(len(unfinished) + size_bytes)
+        self._output.skip(len(unfinished) + self._mask.skip() + size_bytes)

@@ -27,6 +27,20 @@ def test_the_payloads_access_token_does_not_displace_the_fencing_token(cli: Comm
         assert client.get_result(ended.id).decode().split() == [str(client.get_execution(ended.id).token), "none"]
 
 
+@pytest.mark.parametrize("status", [0, 1])
+def test_a_password_that_is_a_word_stays_only_in_the_result(cli: CommandLine, status: int) -> None:
+    payload = {"command": f"echo owner $DB_PASSWORD_PROD; exit {status}", "env": {"DB_PASSWORD_PROD": "postgres"}}
+    with SyncClient([cli.nodes]) as client:
+        job = client.create("shell.run", queue=SHELL_QUEUE, payload=payload)
+        ends = "SUCCEEDED", "DEAD_LETTER"
+        (ended,) = until(lambda: [one for one in client.executions(job.id) if one.state in ends], "the end")
+        assert "owner ***" in cli.text("execution", "logs", str(ended.id))
+        if status:
+            assert ended.error.endswith("owner ***")
+        else:
+            assert client.get_result(ended.id) == b"owner postgres\n"
+
+
 async def outcome(command: str, env: dict[str, str], files: EnvFiles) -> tuple[str, str] | None:
     """Returns the result and the warning of a run, or None if it fails."""
     outcomes: list[tuple[str, str] | None] = []
