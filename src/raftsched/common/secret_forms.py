@@ -90,7 +90,7 @@ _VARIABLE = (
 # symbol, and a page's token is a cursor.
 _NAME = (
     rf"""(?:(?![A-Z0-9_]{{0,60}}?(?i:{_ABOUT})\b){_VARIABLE}|{_PASSWORD}|{_KEY}"""
-    r"""|(?i:secret(?:_key_base)?|[_-](?:pass|pwd?)|(?:\b|db)pass(?=[="'\\])|token(?<!page_token)(?<!pagetoken)"""
+    r"""|(?i:secret(?:_key_base)?|[_-](?:pass|pwd?)|(?:\b|db)pass(?=[="'\\])|token(?<!page[_-]token)(?<!pagetoken)"""
     r"""(?![\\"' :=]{1,8}+(?:[0-9]{1,20}+(?![\w:-])|\w{1,5}+\\*+["']))))"""
 )
 # Lets a search pass quickly over the characters with which no name begins.
