@@ -54,6 +54,8 @@ PLUGINS = {
     ("raftsched.pytest_plugin", "pytest"),
     ("raftsched.django.task_api", "django_tasks"),
 }
+# Only Python 3.14 and later have annotationlib, and only they import it.
+STANDARD_MODULES = sys.stdlib_module_names | {"annotationlib"}
 
 
 def extra_of(module: str) -> str | None:
@@ -82,7 +84,7 @@ def missing_imports(modules: Collection[str], needs: Iterable[str] = ()) -> list
         for name in imports_of(importer):
             if name in MODULES:
                 is_available = extra_of(name) in (None, extra)
-            elif (top := name.partition(".")[0]) in sys.stdlib_module_names or (importer, top) in PLUGINS:
+            elif (top := name.partition(".")[0]) in STANDARD_MODULES or (importer, top) in PLUGINS:
                 continue
             else:
                 is_available = distribution_of(name) in declared_for(extra) | added
