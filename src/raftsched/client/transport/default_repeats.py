@@ -83,7 +83,7 @@ async def repeat_with_other_defaults(
 
 
 def _spell_out(job: job_pb2.Job) -> None:
-    """Completes a policy that leaves its attempts open, as in the request ids that 1.0.0 has stored."""
+    """Completes a policy that leaves its attempts open, as in the request ids that an earlier release has stored."""
     if job.HasField("retry") and not job.retry.max_attempts:
         if job.retry.HasField("initial_backoff"):
             job.retry.max_attempts = _PLAIN_ATTEMPTS

@@ -5,7 +5,7 @@ them. The state machine also keeps these invariants, whatever the order of concu
 
 * A cluster that enforces roles keeps an admin who can sign in (`model/grant_changes.py`).
 * A token that was revoked or replaced gets no new grant, unless the command says `reinstate`. A command from a node of
-  1.0.0 may also complete a replacement in two calls (`_completes_replacement`).
+  an earlier release may also complete a replacement in two calls (`_completes_replacement`).
 """
 
 from dataclasses import replace
